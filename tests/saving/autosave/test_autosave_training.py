@@ -490,3 +490,30 @@ def train():
     shown = nb.shown(nb.run("%reitos continue", "error"))
     assert "To change it" not in shown
     assert nb.value("seen[-1]") == "(0.1, 2)"
+
+
+@pytest.mark.extended
+def test_a_halved_batch_reaches_the_loaders_of_a_usual_notebook(nb):
+    cells = ["import torch\nfrom torch.utils import data\nconfig = {'batch': 8, 'lr': 0.1}",
+             "samples = data.TensorDataset(torch.randn(48, 2), torch.arange(48))\n"
+             "train, test = data.random_split(samples, [32, 16])\n"
+             "loader = data.DataLoader(train, config['batch'], shuffle=True)",
+             "test_loader = data.DataLoader(test, config['batch'])",
+             "x, y = next(iter(loader))",
+             "model, batches = torch.nn.Linear(2, 1), []\n"
+             "optimizer = torch.optim.Adam(model.parameters(), config['lr'])",
+             """def run_epoch(loader):
+    for x, y in loader:
+        assert len(batches) < 6 or len(x) < 8
+        optimizer.zero_grad(); model(x).sum().backward(); optimizer.step()
+        batches.append(y.tolist()); save_if(len(batches) == 5)"""]
+    for cell in cells:
+        nb.run(cell)
+    nb.run("for epoch in range(3):\n    run_epoch(loader)", "error")
+    for cell in cells:
+        nb.run(cell.replace("'batch': 8", "'batch': 4"))
+    nb.run("%reitos continue --apply")
+    assert nb.value("list(map(len, batches)), test_loader.batch_size") == str(([8] * 5 + [4] * 14, 4))
+    assert nb.value("sorted(sum(batches, [])) == sorted(train.indices * 3)") == "True"
+    assert nb.value("int(optimizer.state[model.weight]['step']), set(train.indices) & set(test.indices)") == (
+        "(19, set())")

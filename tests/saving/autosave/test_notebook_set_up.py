@@ -125,6 +125,7 @@ def test_no_set_up_runs_for_a_value_that_the_loop_reads(nb):
     nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])
     nb.edit("settings", "first", "second")
     nb.run_cells("library", "settings")
+    nb.run("ids = dict(enumerate(optimizer.used))")  # a name of the set-up, for something else
     nb.run("%reitos continue")
     assert (nb.value(RESULT), nb.value("last")) == (UNCHANGED, "'second'")
 

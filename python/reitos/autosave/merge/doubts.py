@@ -27,7 +27,7 @@ from reitos.state.objects.attributes import instance_dict
 from reitos.state.process import credentials, secret_values
 from reitos.wording.messages import message
 
-LIST_ITERATORS = type(iter([])), type(reversed([]))
+LIST_ITERATORS: tuple[type, ...] = type(iter([])), type(reversed([]))
 RATE = "['lr']"  # in a group of a PyTorch optimizer
 TEXT_MAX = 80  # characters of a value or statement in the plan
 
@@ -49,7 +49,7 @@ def _shown_value(path: str, value: object) -> str:
 
 
 def _computes_rates_from_base(scheduler: object, optimizer: object) -> bool:
-    """Returns whether a scheduler ignores the optimizer's present rate, as LambdaLR does and StepLR does not."""
+    """Returns whether a scheduler ignores the optimizer's present rate, as LambdaLR does."""
     get_lr = lookup(type(scheduler), "get_lr")
     if not isinstance(get_lr, types.FunctionType):
         return False
@@ -180,9 +180,9 @@ class Doubts:
             self.explained.update(edit.conflicts)
             name = abridged(list(dict.fromkeys(map(label, edit.conflicts))))
             if not edit.can_repeat:
-                self._ask(name, message("conflict-left-out", count=edit.later.count))
+                self._ask(name, message("conflict-left-out", count=edit.later.cell))
                 continue
-            note = message("conflict-repeats-statement", count=edit.later.count)
+            note = message("conflict-repeats-statement", count=edit.later.cell)
             sets_rate = RATE in ast.unparse(edit.later.statement.node)
             if sets_rate and (scheduler := self._find_scheduler(edit.conflicts)):
                 note = message("scheduler-overwrites-rate", scheduler=scheduler, name=name)
@@ -218,7 +218,7 @@ class RepeatedStatement:
         before = {name: namespace[name] for name in temporary & namespace.keys()}
         try:
             for later in *self._preparation, self._later:
-                rerun.execute(later.statement.text, later.count, self._host)
+                rerun.execute(later.statement.text, later.cell, self._host)
             self._has_landed = self._reads_back()
         finally:
             namespace.update(before)

@@ -44,7 +44,7 @@ class FrameLocals:
         return self.holders
 
     def write_back(self) -> list[str]:
-        """Copies the holders' attributes to the frames. Returns those that are no variables of their function."""
+        """Copies the holders' attributes to the frames. Returns those that their function lacks."""
         unknown = []
         for (name, holder), function in zip(self.holders.items(), self._functions, strict=False):
             own = definitions.from_text(function["function"].__code__, function["text"]).variables

@@ -18,13 +18,13 @@ from reitos.autosave.merge.loop_code import LOOPS
 from reitos.autosave.merge.statements import ANY, Path, Statement, overlap, path_of, variables_in
 from reitos.state.common.reflection import lookup
 
-LOOKING_CALL = re.compile(r"eval|valid|predict|test|forward|infer|generate|sample|score|accura|plot|show|visual")
+LOOKING_CALL = re.compile(r"eval|valid|predict|test|forward|infer|generate|sample|score|accura|plot|show")
 STORES = {"STORE_ATTR", "STORE_SUBSCR", "STORE_GLOBAL", "DELETE_SUBSCR"}
 CONVERSIONS = {"float", "int", "min", "max", "round"}
 
 
 class LaterStatement(NamedTuple):
-    count: int  # the execution count of its cell
+    cell: int  # the execution count
     statement: Statement
 
 
@@ -131,6 +131,6 @@ class Intentions:
         """Returns whether a loop of the same cell assigns the variable, as with `total = 0` before a sum."""
         in_loops: set[str] = set()
         for count, statement in self._later:
-            if count == later.count and any(isinstance(node, LOOPS) for node in ast.walk(statement.node)):
+            if count == later.cell and any(isinstance(node, LOOPS) for node in ast.walk(statement.node)):
                 in_loops |= statement.binds
         return in_loops >= variables_in(paths)

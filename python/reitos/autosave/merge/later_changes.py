@@ -175,6 +175,7 @@ class LaterChanges:
                 self._host.namespace.pop(name, None)
         self._report_pruned_opening(outcome)
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
+        outcome.summarize_data(self._host.namespace)
         if unknown:
             outcome.notes.append(message("no-such-local", names=abridged(unknown)))
 

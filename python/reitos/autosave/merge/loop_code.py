@@ -152,7 +152,7 @@ class LoopCode:
             self.scopes.append(Scope(_path_at(definition.body, saved["point"]), index))
 
     def replaced_keys(self) -> set[object]:
-        """Returns the attributes and keys to which the running loops assign. `int` stands for a computed key."""
+        """Returns the attributes and keys that the running loops assign. `int` stands for a computed key."""
         nodes = [node for scope in self.scopes for loop in scope.loops() for node in walk_scope(loop)]
         keys: set[object] = set()
         for target in (target for node in nodes if isinstance(node, ast.Assign) for target in node.targets):
@@ -177,7 +177,7 @@ class LoopCode:
                 for operation, name in instructions(code) if operation in GLOBAL_STORES}
 
     def _find_operands(self, running: list[ast.For | ast.While]) -> set[str]:
-        """Returns the variables whose objects a loop calls, indexes to assign, or hands to the running function."""
+        """Returns the variables whose objects a loop calls or edits, or that the running call has."""
         operands: list[ast.AST] = []
         for node in (node for loop in running for node in walk_scope(loop)):
             if isinstance(node, ast.Call):

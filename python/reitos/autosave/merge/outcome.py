@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import collections
 import re
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+ENTRIES_MAX = 50  # changed entries of one variable that are followed and reported one by one
 LAST_KEY = re.compile(r"(\.\w+|\['\w+'\])$")
 PRIVATE_PART = re.compile(r"(\._|\['_).*")
 
@@ -57,3 +59,12 @@ class Outcome:
     withheld: set[str] = field(default_factory=set)  # variables of the set-up, whose present values differ
     copied: dict[str, list[str]] = field(default_factory=dict)  # by variable, holders that miss its change
     notes: list[str] = field(default_factory=list)
+
+    def summarize_data(self, namespace: dict[str, Any]) -> None:
+        """Replaces the many changes to one variable, such as a table of labels, with one change in place."""
+        counts = collections.Counter(variable_in(change.path) for change in self.kept)
+        last = {variable_in(change.path): change for change in self.kept}
+        large = [name for name in counts if counts[name] > ENTRIES_MAX and name in namespace]
+        self.kept[:] = [change for change in self.kept if variable_in(change.path) not in large]
+        for name in large:
+            self.kept.append(Kept(name, namespace[name], namespace[name], last[name].is_on_savepoint))

@@ -125,7 +125,7 @@ class VariableMerge:
         return UNKNOWN
 
     def find_incomparable(self, step: Cells) -> set[str]:
-        """Returns the variables that the cells may have changed in place, but in which no change can be located.
+        """Returns the variables in which the cells may have made a change that cannot be located.
 
         They are too large, or two copies of them already differ, as those of a Keras model do.
         """

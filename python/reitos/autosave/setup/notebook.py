@@ -126,7 +126,7 @@ class NotebookChanges:
         self._corrected = [count for count, _, _ in edited]
 
     def draft(self, plan: ChangePlan, corrections: Corrections) -> dict[str, Any] | None:
-        """Adds the merged changes and their effects to the plan. Returns the amendments for later savepoints."""
+        """Adds the changes and their effects to the plan. Returns the amendments for later savepoints."""
         plan.is_newer = notebook_acceptance.is_outdated(self._request, self._inputs, self._position["modules"])
         if plan.is_newer and self._request.is_automatic:
             plan.add(Change(Kind.FILE, "files", Verdict.CONFIRM, note=message("changed-since-accepted")))

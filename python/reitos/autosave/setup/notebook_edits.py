@@ -16,6 +16,13 @@ from reitos.autosave.setup.notebook_history import Originals
 from reitos.autosave.setup.notebook_program import Amendments
 from reitos.state.common.reflection import ABSENT
 
+SWITCHES = {"eval", "train", "to", "cpu", "cuda"}
+
+
+def _maker(statement: Statement) -> str:
+    """Returns the name of a statement's outermost call, or "" if it has none."""
+    return statements.called_name(statement.calls[0]) if statement.calls else ""
+
 
 class LaterEdits:
     """Builds `amendments` from the `accepted` ones, with which the savepoint was taken.
@@ -24,7 +31,8 @@ class LaterEdits:
     """
 
     def __init__(self, accepted: Amendments, originals: Originals, setters: dict[str, str],
-                 code: LoopCode) -> None:
+                 code: LoopCode, namespace: dict[str, Any]) -> None:
+        self._namespace = namespace
         self.amendments = copy.deepcopy(accepted)
         self._accepted = accepted
         self._originals = originals
@@ -59,7 +67,7 @@ class LaterEdits:
                 self._add_statement(statement, cell)
 
     def add_attempt(self, cell: Version) -> None:
-        """Takes a later run of the edited unfinished cell from its start. Its edits count, and not its results."""
+        """Takes a later run of the edited unfinished cell from its start. Only its edits count."""
         for name in cell.get("writes", ()):
             self._note_repeat(name, cell)
 
@@ -96,9 +104,19 @@ class LaterEdits:
             for name in statement.binds:
                 self._note_repeat(name, cell)
             return
+        if self._only_switches_model(statement):
+            self._note_repeat(min(statement.binds), cell)
+            return
         if self._is_addition(statement):
             self.amendments.additions.append(statement.text)
         self.new.append(LaterStatement(cell["execution_count"], statement))
+
+    def _only_switches_model(self, statement: Statement) -> bool:
+        """Returns whether a statement is one such as `model = model.to(device).eval()`."""
+        if not statement.calls or not SWITCHES.issuperset(map(statements.called_name, statement.calls)):
+            return False
+        return any(values.has_base(self._namespace.get(name), values.MODULE)
+                   for name in statement.binds & statement.names)
 
     def _is_addition(self, statement: Statement) -> bool:
         """Returns whether a new statement assigns a variable, or goes on to configure a rebuilt object."""
@@ -116,6 +134,31 @@ class LaterEdits:
             configured = statement.targets
         return bool(variables_in(configured) & (assigned - self._code.assigned))
 
+    def drop_reused_names(self, used: set[str]) -> None:
+        """Forgets the additions that give another meaning to a name which only the set-up has read.
+
+        `df = DataFrame(history)` is no new value for the `df = read_csv(path)` from which the data was made.
+        `used` has the variables that the running code reads.
+        """
+        wanted = used.union(*(statement.names for statement in self.in_copies))
+        kept = []
+        for text in reversed(self.amendments.additions):
+            [statement] = self._originals.parse(text)
+            known = statement.binds & self._setters.keys()
+            if known and not known & wanted and self._has_other_meaning(statement, min(known)):
+                continue
+            if known or statement.binds & wanted:
+                wanted |= statement.names
+            kept.append(text)
+        self.amendments.additions = kept[::-1]
+
+    def _has_other_meaning(self, statement: Statement, name: str) -> bool:
+        if name in statement.names or not statement.calls or statement.text in self._accepted.additions:
+            return False
+        if values.is_literal(self._namespace.get(name)):
+            return False
+        return _maker(statement) not in map(_maker, self._originals.parse(self._setters[name]))
+
     def use_plain_values(self, present: dict[str, object]) -> None:
         """Replaces an addition such as `rate = rate / len(losses)` with its result, which needs no inputs."""
         for index, text in enumerate(self.amendments.additions):
@@ -128,17 +171,17 @@ class LaterEdits:
             if values.is_literal(present.get(name, ABSENT)):
                 self.amendments.additions[index] = f"{name} = {present[name]!r}"
 
-    def add_kept(self, change: Kept, namespace: dict[str, Any]) -> bool:
-        """Adds a change that the merge has found, such as one in place. Returns False if no code expresses it."""
+    def add_kept(self, change: Kept) -> bool:
+        """Adds a change that the merge has found. Returns False if no code expresses it."""
         name = variable_in(change.path)
         path = parse_path(label(change.path).partition("...")[0])
         is_deleted = change.path == name and change.new is ABSENT
         if is_deleted or name in self._code.assigned:
             return True
-        is_setting = change.path.isidentifier() or values.is_settings(namespace.get(name))
+        is_setting = change.path.isidentifier() or values.is_settings(self._namespace.get(name))
         if change.is_on_savepoint and not (is_setting and values.is_literal(change.new)):
             return True
-        if not path or name not in namespace:
+        if not path or name not in self._namespace:
             return True
         is_public = label(change.path) == change.path and "[...]" not in change.path
         if is_public and values.is_literal(change.new):

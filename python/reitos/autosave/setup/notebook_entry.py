@@ -5,7 +5,7 @@
         scale = rate * epoch        # `repeated`: it runs again, but only in the next pass
         for batch in loader: ...    # the cell was saved in this loop
 
-A loop that only repeats a training, as one over folds does, belongs to the set-up (corrections/running_loops.py).
+A loop that only repeats a training, as one over folds does, belongs to the set-up.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from typing import Any
 
 from reitos.autosave.corrections import running_loops
 from reitos.autosave.merge import frame_locals, statements, values
-from reitos.autosave.merge.loop_code import LOOPS, LoopCode, Position, Scope, source_of, stored_by
-from reitos.autosave.merge.statements import Path, Statement, called_name, path_of
+from reitos.autosave.merge.loop_code import LOOPS, LoopCode, Scope, source_of, stored_by
+from reitos.autosave.merge.statements import Statement, called_name, path_of
 from reitos.autosave.setup.notebook_program import SetUpCell
 from reitos.state.common.host import Host
-from reitos.state.frames.syntax import Body, number_of
+from reitos.state.frames.syntax import Body
 
 LAZY_CALLS = {"enumerate", "zip", "iter", "reversed", "tqdm"}  # their loops see a later change to the argument
 INTERPOLATION = re.compile(r"[{$]\s*(\w+)")
@@ -68,7 +68,7 @@ class Header:
 class Entry:
     """The statements and headers above the place at which `position` stands in `source`."""
 
-    def __init__(self, source: str, position: Position, host: Host) -> None:
+    def __init__(self, source: str, position: Any, host: Host) -> None:
         self._source = source
         self._position = position
         self._host = host
@@ -105,6 +105,8 @@ class Entry:
                 found.append(Statement(node))
                 self.nested.append(found[-1])
         call = scope.path[-1]
+        if isinstance(call, ast.Expr):  # a magic is saved before its statement
+            call = call.value
         if isinstance(call, ast.Call):
             parts = [getattr(call.func, "value", call.func), *call.args]
             parts += (keyword.value if keyword.arg else keyword for keyword in call.keywords)
@@ -119,7 +121,7 @@ class Entry:
     def _is_still_used(node: ast.stmt, scope: Scope) -> bool:
         """Returns whether a passed statement has assigned a variable that the running loop or call mentions.
 
-        A loop that has finished, such as the training before a validation, has done its work with the old value.
+        A loop that has finished, such as the training before a validation, no longer needs the value.
         """
         if isinstance(node, LOOPS):
             return False
@@ -142,7 +144,7 @@ class Entry:
                    if name in parameters and id(value) in names}
         aliases.update(frame.get("aliases", {}))
         for statement in found:
-            shared: set[Path] = {(aliases[path[0]], *path[1:]) for path in statement.reads if path[0] in aliases}
+            shared = {(aliases[path[0]], *path[1:]) for path in statement.reads if path[0] in aliases}
             statement.reads = shared | {path for path in statement.reads if path[0] not in own}
             statement.binds = stored_by([statement.node]) - own
 
@@ -165,8 +167,8 @@ class Entry:
         rest = body.body[body.body.index(path[1]):]
         source = "\n".join([*(each.text for each in cell.statements), *map(source_of, rest)])
         tree = ast.parse(source)
-        Body(tree.body)  # numbers the nodes
+        nodes = [each[-1] for each in Body(tree.body).paths]
         moved = dict(zip(ast.walk(path[1]), ast.walk(tree.body[-len(rest)]), strict=True))[path[-1]]
         first, *scripts = self._position["top_levels"][len(top_levels) - 1:]
-        first = {**first, "point": (first["point"][0], number_of(moved))}
+        first = {**first, "point": (first["point"][0], nodes.index(moved))}
         return source, {**self._position, "top_levels": [first, *scripts]}

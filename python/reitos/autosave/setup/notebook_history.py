@@ -36,7 +36,7 @@ def line_up_to(ask: Ask, number: int | None) -> list[Version]:
 
 
 def line_before(ask: Ask, start: int, later: list[Version]) -> list[Version]:
-    """Returns the line up to `start`. If that version was pruned, returns what a `later` line has left of it."""
+    """Returns the line up to `start`. If that was pruned, returns what a `later` line has left of it."""
     try:
         return line_up_to(ask, start)
     except Refusal as error:

@@ -30,7 +30,8 @@ def depends_on_chance(flow: Flow, statement: Statement) -> bool:
 
 def _texts_of(flow: Flow, statement: Statement, namespace: dict[str, Any]) -> set[str]:
     """Returns the strings and paths that a statement uses, as constants or in variables and settings."""
-    found = [node.value for node in flow.nodes_run_by(statement) if isinstance(node, ast.Constant)]
+    found: list[object] = [node.value for node in flow.nodes_run_by(statement)
+                           if isinstance(node, ast.Constant)]
     for name, *keys in flow.reads(statement):
         value = namespace.get(name)
         if values.is_code(value):

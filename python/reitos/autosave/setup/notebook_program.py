@@ -57,7 +57,8 @@ def _must_precede(statement: Statement, addition: Statement) -> bool:
         return True
     if not statement.is_code and statement.binds & addition.names:
         return True
-    return any(overlap(edited, path) for edited in statement.edits for path in addition.targets | addition.reads)
+    paths = addition.targets | addition.reads
+    return any(overlap(edited, path) for edited in statement.edits for path in paths)
 
 
 def _insert_after_setter(cells: list[SetUpCell], addition: Statement) -> None:

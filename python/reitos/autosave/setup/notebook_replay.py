@@ -27,7 +27,7 @@ SIDE_CELL_MAX_S = 60  # for a cell whose results the loop does not use
 
 
 class Replay:
-    """`line` has the versions before the unfinished cell. `relevant` has the variables that lead to its loop."""
+    """`line` has the versions before the unfinished cell. The `relevant` variables lead to its loop."""
 
     def __init__(self, flow: Flow, line: list[Version], code: LoopCode, relevant: set[str]) -> None:
         self._flow = flow
@@ -147,7 +147,8 @@ class Replay:
         return {module: state[generator.image_key] for module, generator in random_generators.GENERATORS.items()
                 if state.get(generator.image_key) is not None}
 
-    def program(self, cells: list[SetUpCell], chosen: list[int], own_source: str, stored: Stored) -> CellProgram:
+    def program(self, cells: list[SetUpCell], chosen: list[int], own_source: str,
+                stored: Stored) -> CellProgram:
         """Returns the chosen cells of either form of the set-up."""
         found = []
         for index in chosen[:-1]:

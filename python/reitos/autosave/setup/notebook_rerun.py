@@ -31,7 +31,7 @@ from reitos.wording.messages import message
 
 
 class NotebookRerun:
-    """`saved_entry` describes the unfinished cell as it was saved, and the review's entry its corrected code."""
+    """`saved_entry` describes the unfinished cell as saved, and the review's entry as corrected."""
 
     def __init__(self, checkout: Checkout, review: Review, saved_entry: Entry, corrections: Corrections,
                  plan: ChangePlan, written: dict[str, Any] | None) -> None:
@@ -77,6 +77,7 @@ class NotebookRerun:
             of_control = replay.choose(outdated, review.entry.words())
         set_up = SetUpAfterMerge(self._checkout, self._corrections, inputs, self._plan, self._written)
         set_up.merged = list(find_fields(outcome.kept, review.namespace))
+        set_up.kept = {change.path for change in outcome.kept}
         set_up.is_in_use = review.reaches_running_pass()
         with self._own_cell_amended() as code:
             set_up.compare(replay.program(review.control, of_control, code.saved_source, stored),
@@ -84,7 +85,7 @@ class NotebookRerun:
 
     @contextlib.contextmanager
     def _own_cell_amended(self) -> Iterator[Corrections]:
-        """Gives both forms of the unfinished cell their additions, which move its loop, until the block ends."""
+        """Gives both forms of the unfinished cell their additions, until the block ends."""
         code = self._corrections
         plain = code.saved_source, code.saved_position, code.source, code.position
         try:

@@ -51,7 +51,7 @@ class Review:
         self.originals = Originals(self.versions, host)
         self.control = self.build(accepted, entry)
         setters = {name: each.text for cell in self.control for each in cell.statements for name in each.binds}
-        self.edits = LaterEdits(accepted, self.originals, setters, code)
+        self.edits = LaterEdits(accepted, self.originals, setters, code, self.namespace)
         self.flow = Flow(self.control, self.namespace, code.needs)
         self.effect = Effect()
         self.used: set[str] = set()  # the variables that the running code reads
@@ -105,6 +105,8 @@ class Review:
 
     def find_held(self, present: dict[str, object], inputs: ChangedInputs) -> set[str]:
         """Returns the variables that the merge must leave as saved. Call it once `edits` has all cells."""
+        self._trace()
+        self.edits.drop_reused_names(self.used)
         self.edits.use_plain_values(present)
         self._built = self._find_built(present)
         if inputs:
@@ -125,7 +127,7 @@ class Review:
         return {name for name in held if not values.is_code(present.get(name))}
 
     def _is_only_repeated(self, name: str) -> bool:
-        """Returns False for a constant that an earlier cell sets, as running that cell is a way to choose it."""
+        """Returns False for a constant that an earlier cell sets, as running that cell chooses it."""
         last = [each for each in self.edits.in_copies if name in each.binds][-1:]
         return not any(isinstance(getattr(each.node, "value", None), ast.Constant) for each in last)
 
@@ -162,7 +164,9 @@ class Review:
             is_known = any(overlap(path, each) for each in self.effect.changed)
             if is_known and name in self.edits.by_set_up and not change.is_on_savepoint:
                 continue
-            if not self.edits.add_kept(change, self.namespace) and change.new is not ABSENT:
+            is_other_kind = not values.is_same_kind(change.old, change.new)
+            is_reused_name = is_other_kind and change.path == name and name not in self.used
+            if not is_reused_name and not self.edits.add_kept(change) and change.new is not ABSENT:
                 self.unexpressed.append(change)
         self._trace()
         self.must_run |= self._reaches_loop()

@@ -8,7 +8,7 @@ made nothing from the values, and neither a library nor the pass under way has t
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from reitos.autosave.merge import values
@@ -18,6 +18,7 @@ from reitos.autosave.settings import kinds
 from reitos.autosave.settings.scopes import Scopes
 from reitos.autosave.setup.job import Outcome
 from reitos.autosave.setup.rerun import SetUp
+from reitos.wording.losses import code_of
 
 
 class MergedField(NamedTuple):
@@ -54,18 +55,24 @@ def find_fields(kept: list[Kept], namespace: dict[str, Any]) -> Iterator[MergedF
 
 
 class SetUpAfterMerge(SetUp):
-    """Set the two attributes before calling compare()."""
+    """Set the attributes before calling compare()."""
 
     merged: Sequence[MergedField] = ()
-    is_in_use = False  # the pass under way has read one of them
+    kept: Collection[str] = ()  # the paths of all merged changes
+    is_in_use = False  # the pass under way has read a changed value
+
+    def _draft(self, edited: Outcome, saved: Scopes) -> list[Change]:
+        """Returns the lines of the rules, except those that take a merged object for a change by the loop."""
+        return [change for change in super()._draft_settings(edited, saved)
+                if change.name not in self.kept or code_of(change.note) != "setting-kept"]
 
     def _draft_settings(self, edited: Outcome, saved: Scopes) -> list[Change]:
         if not self.is_in_use and not any(field.is_of_library() for field in self.merged):
-            changes = super()._draft_settings(edited, saved)
+            changes = self._draft(edited, saved)
             if not changes or not self.merged:
                 return changes
         with contextlib.ExitStack() as merge_again:
             for field in reversed(self.merged):
                 merge_again.callback(field.put, field.change.new)
                 field.put(field.change.old)
-            return super()._draft_settings(edited, saved)
+            return self._draft(edited, saved)
