@@ -1,7 +1,7 @@
 """Recognizes the values that a scheduler gives to one job, and that differ when the job is submitted again.
 
 `--out runs/48151` in job 48151 and `--out runs/62342` in job 62342 are the same argument. The index of a job
-array is no such value, because it selects the work. Every Python of a job imports this module, so keep it light.
+array is no such value, because it selects the work. Every Python of a job imports this, so keep it light.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ PLACEMENT = re.compile(
     r"|GPU_DEVICE_ORDINAL|ZE_AFFINITY_MASK"
     r"|(REITOS|TORCHELASTIC|TORCH_NCCL|NCCL|GLOO|PET|SLURMD?|SRUN|PMIX?|OMPI|UV|CONDA|_CE|PYENV|_*LMOD)_\w+"
     r"|UV|VIRTUAL_ENV\w*|LOADEDMODULES|_LMFILES_|_ModuleTable\w+")  # the names of stored steps depend on it
-OF_THE_SESSION = re.compile(r"HOME|USER|LOGNAME|SHELL|TERM|LANG|DISPLAY|COLUMNS|LINES|HOST|TMP|TEMP|NSLOTS|NCPUS"
+OF_THE_SESSION = re.compile(r"HOME|USER|LOGNAME|SHELL|TERM|LANG|DISPLAY|COLUMNS|LINES|HOST|TMP|TEMP|NSLOTS"
                             r"|(PBS|LSB|LSF|SGE|OAR|_CONDOR|AWS_BATCH|KUBERNETES|SSH|XDG|JPY|JUPYTER\w*)_\w+"
-                            r"|(HF|TORCH)_(HOME|\w+_CACHE)|\w+_NUM_THREADS")
+                            r"|(HF|TORCH)_(HOME|\w+_CACHE)|\w+_NUM_THREADS|NCPUS")
 ADDRESS_OPTION = re.compile(r"-*([\w.-]+[-_.])?(port|(master|coordinator)[-_](addr|address|ip|host)"
                             r"|rdzv[-_](endpoint|id)|dist[-_]url|local[-_]rank)")
 SECRET_OPTION = re.compile(r"--token|-*([\w.-]+[-_.])?(api[-_]?key|password|secret"

@@ -144,7 +144,7 @@ class Identity:
         return step
 
     def _may_read_unseen(self, name: str) -> bool:
-        """Returns whether a worker or a library may compute with the variable, although no read was recorded."""
+        """Returns whether a worker or a library may compute with the variable, without a recorded read."""
         from reitos.state.process import credentials  # slow to import
         if not job_values.is_setting(name) or credentials.is_withheld(name, os.environ.get(name, "")):
             return False
@@ -167,7 +167,8 @@ class Identity:
 
     def _find(self, steps: list[Earlier]) -> Earlier | None:
         same = sorted(filter(self._is_same, steps), key=lambda step: (
-            len(step.unread_variables), bool(step.command.instead_of), step.command.exact != self._command.exact))
+            len(step.unread_variables), bool(step.command.instead_of),
+            step.command.exact != self._command.exact))
         if same:
             return self._find_meant(same[0], steps)
         nearest = self._find_nearest(steps)
@@ -212,7 +213,7 @@ class Identity:
     # ---- after the choice ----
 
     def has_finished_as(self, step: str) -> bool:
-        """Returns whether the record of a finished step is that of this command. --apply may have replaced it."""
+        """Returns whether a finished step had this command. After --apply, it may have had another."""
         command = StepCommand.decode((read_json(step + DONE) or {}).get("command"))
         return command is None or command.arguments_as_in(self._command) == self._command.arguments
 
@@ -244,7 +245,7 @@ def _has_contents(path: str) -> bool:
 def follow_earlier_outputs(attempt: Attempt, step: str, words: list[str]) -> list[str]:
     """Returns a step's arguments with the paths that the steps before it have kept from an earlier job.
 
-    After train.py has continued in runs/48151, `evaluate.py runs/$SLURM_JOB_ID` would find nothing in job 62342.
+    After train.py has continued in runs/48151, `evaluate.py runs/$SLURM_JOB_ID` finds nothing in job 62342.
     """
     replacements = []
     for path in sorted(glob.glob(f"{glob.escape(attempt.path)}/*{step_command.SUFFIX}")):

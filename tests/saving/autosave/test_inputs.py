@@ -57,8 +57,9 @@ def test_only_real_changes_stop_a_script(cli):
     site = cli.home / "site-packages"
     (site / "library.py").write_text("import os\nos.getenv('LIBRARY_MODE')")
     (site / "library-1.dist-info").mkdir()
-    write(cli, {"train.py": READS, "a.yaml": "a: 1", "train.csv": "1,2\n" * 100_000, "state.json": "", "flag": "",
-                ".env": f"API_KEY={SECRET}", "out/old": "", **{f"samples/{n}": "" for n in range(9)}})
+    write(cli, {"train.py": READS, "a.yaml": "a: 1", "train.csv": "1,2\n" * 100_000, "state.json": "",
+                "flag": "", ".env": f"API_KEY={SECRET}", "out/old": "",
+                **{f"samples/{n}": "" for n in range(9)}})
     cli.env.update(RATE="1", SET="a", APP_A="1", PAUSE="1", HF_TOKEN=SECRET[::-1], SLURM_JOB_ID="4815")
     cli(*RUN, "--", "--out", "run-4815", "--port=1", "--lr", "1", rc=KILLED)
 
@@ -75,12 +76,14 @@ def test_only_real_changes_stop_a_script(cli):
     cli.env.update(RATE="100", SET="b", APP_B="1")
     expected = "--lr", "$RATE", "$SET", "$APP_B", "a.yaml", "train.csv", "samples/"
     assert changed_inputs(cli, *same, "2") == dict.fromkeys(expected, "confirm")
-    found = subprocess.run(["grep", "-rl", SECRET, cli.home], capture_output=True, timeout=DEADLINE, check=False)
+    found = subprocess.run(["grep", "-rl", SECRET, cli.home], capture_output=True, timeout=DEADLINE,
+                           check=False)
     assert found.stdout == b""
 
 
 @pytest.mark.parametrize(("choice", "remaining"), [
-    ("--apply", set()), pytest.param("--as-saved", {"arguments", "$RATE", "a.yaml"}, marks=pytest.mark.extended)])
+    ("--apply", set()),
+    pytest.param("--as-saved", {"arguments", "$RATE", "a.yaml"}, marks=pytest.mark.extended)])
 def test_the_choice_sets_the_baseline_of_later_savepoints(cli, choice, remaining):
     write(cli, {"a.yaml": "1", "train.py": f"import os, sys\n{CUES}\n"
                 f"rate = sys.argv[1] + os.environ['RATE'] + open('a.yaml').read()\n{LOOP}    print(rate)"})
@@ -95,7 +98,8 @@ def test_the_choice_sets_the_baseline_of_later_savepoints(cli, choice, remaining
 def test_what_an_earlier_cell_has_read_in_an_earlier_process(cli):
     write(cli, {"a.yaml": "old", "same.json": "old", "cue-second kill": ""})
     reads = "texts = [open(name).read() for name in ('a.yaml', 'same.json')]"
-    cli.notebook("a.ipynb", code(f"{CUES}\n{reads}"), code("import os\nassert os.path.exists('go')"), code(LOOP))
+    cli.notebook("a.ipynb", code(f"{CUES}\n{reads}"), code("import os\nassert os.path.exists('go')"),
+                 code(LOOP))
     cli("run", "a.ipynb", "--resume", rc=1)
     write(cli, {"go": ""})
     cli("run", "a.ipynb", "--resume", rc=1)

@@ -57,7 +57,10 @@ def _describe_edit(path: str, saved: FileState) -> tuple[str, str]:
     if saved.contents is None or not file_states.SETTINGS_NAME.search(path):
         return "", "changed"
     contents = file_states.read_small(path)
-    if contents is None or file_states.digest_contents(path, contents)[1] or secret_values.is_in_bytes(contents):
+    if contents is None:
+        return "", "changed"
+    _, has_secret = file_states.digest_contents(path, contents)
+    if has_secret or secret_values.is_in_bytes(contents):
         return "", "changed"
     return _lines_only_in(saved.contents, contents), _lines_only_in(contents, saved.contents)
 

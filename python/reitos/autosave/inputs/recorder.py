@@ -1,7 +1,7 @@
 """Records the inputs of this process while its cells or its script run.
 
-The audit hook (reitos_state/effects.c) and variable_reads.py report each read in the thread that makes it. A new
-file costs one stat(), and the first small ones are copied. Digests and listings wait for a savepoint
+The audit hook (reitos_state/effects.c) and variable_reads.py report each read in the thread that makes it. A
+new file costs one stat(), and the first small ones are copied. Digests and listings wait for a savepoint
 (completion.py), which also ends the recording of the loop's samples. A file that the cell writes is no input.
 
 Within a cell the first read of an input counts, and a later cell's read replaces it. Each version of a notebook
@@ -39,9 +39,9 @@ VARIABLE_READS_MAX = 1000  # of one variable in a cell; further reads cost almos
 COPIED_BYTES_MAX = 1 << 20  # for settings files, and again for other files
 COPY_BYTES_MIN = 8 << 10  # each copy counts as at least this, which limits their number
 # These read code or their own files.
-UNRECORDED = {"reitos", "importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache",
-              "tokenize", "pkgutil", "pkg_resources", "importlib_metadata", "IPython", "tempfile", "shutil",
-              "wandb", "mlflow", "git"}
+UNRECORDED = {"reitos", "importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport",
+              "linecache", "tokenize", "pkgutil", "pkg_resources", "importlib_metadata", "IPython", "tempfile",
+              "shutil", "wandb", "mlflow", "git"}
 MEDIATORS = {"os", "glob", "pathlib", "codecs", "contextlib"}
 NATIVE_SUFFIXES = ".h5", ".hdf5", ".nc", ".parquet", ".feather", ".arrow", ".tfrecord", ".tfrecords"
 READS_TABLES_NATIVELY = re.compile(r"\b(polars|pyarrow|duckdb|pl\.(read|scan)_csv)\b")

@@ -1,7 +1,7 @@
 """Saves the inputs of one run of a cell or script, and compares those of a savepoint with the present.
 
-draft() adds each difference to the plan, and changes nothing. Once the run continues, commit() sets the baseline
-of later savepoints: the present inputs if the user has accepted them, and otherwise the saved ones.
+draft() adds each difference to the plan, and changes nothing. Once the run continues, commit() sets the
+baseline of later savepoints: the present inputs if the user has accepted them, and otherwise the saved ones.
 """
 
 from __future__ import annotations
@@ -133,7 +133,8 @@ class RunInputs:
             names.append(name)
         return sorted(names)
 
-    def _find_files(self, written: dict[str, Any], present_job: job_values.Values, gather: Gather) -> FileChanges:
+    def _find_files(self, written: dict[str, Any], present_job: job_values.Values,
+                    gather: Gather) -> FileChanges:
         log = None
         if written:
             log = evidence.read_log(self._files.find_log(written["log"]), self._files.crashed_by_ns)

@@ -79,7 +79,8 @@ class Sites:
 
     def judge(self, calls: Iterable[RunningCall]) -> bool:
         """Marks the sites in the loops of a savepoint's calls. Returns whether it has marked any."""
-        loops = [(code, node) for code, path in calls for node in path if isinstance(node, (ast.For, ast.While))]
+        loops = [(code, node) for code, path in calls for node in path
+                 if isinstance(node, (ast.For, ast.While))]
         has_marked = False
         for site in list(self._known.values()):
             is_busy = site.has_repeated or site.reads >= MANY_READS

@@ -1,6 +1,6 @@
 """Reports which environment variables the user's code reads, itself or through a library for settings.
 
-Python has no audit event for this. os.environ calls its `encodekey` for each lookup and its `decodekey` for each
+No audit event reports this. os.environ calls its `encodekey` for each lookup and its `decodekey` for each
 name that it lists, so those are wrapped. They have returned before a KeyError is raised, and stay out of its
 traceback. Code that lists or copies the environment counts as reading the names and prefixes among its strings.
 Reads by native code and by other processes are not seen.
@@ -122,6 +122,10 @@ class VariableReads:
         ENVIRONMENT.replace(environ, "encodekey", encodekey)
         ENVIRONMENT.replace(environ, "decodekey", decodekey)
         import_hooks.when_imported("torch.compiler", self._on_compiler)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Gives a copy of os.environ, as cloudpickle makes, wrappers that report nothing and need no REITOS."""
+        return types.SimpleNamespace, (), {"_is_compiling": functools.partial(bool, True)}
 
     def _on_compiler(self, compiler: types.ModuleType) -> None:
         """Hides the reports from torch.compile(), which traces into os.environ and cannot trace them."""
