@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
-from reitos.script import Refused, dry_run, in_cell, report
+from reitos.script import Refused, dry_job, dry_run, in_cell, report
 from reitos.script.children import runs
 from reitos.script.job import Attempt
 from reitos.script.notify import notify
@@ -101,7 +101,10 @@ def main() -> None:
                 watch.on_returned()
             return
         script.extend_path(at_start)
+        start = dry_job.describe_start(step)
         code = run.prepare()
+        if start:
+            file.update(start=start)
         if step:
             run_identity.note_command(file, step, run.has_continued)
         if watch:

@@ -2,14 +2,12 @@
 
 A script's process loads its savepoint as usual, and exits where it would continue or start. So do the Python
 programs of a command that is Python itself or a launcher of ranks. Any other command is not started, because
-its own lines could do anything; main() takes its place. Only the plan goes to standard output.
+its own lines could do anything (see dry_job.py). Only the plan goes to standard output.
 """
 
 from __future__ import annotations
 
-import glob
 import os
-import sys
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos.wording import messages
@@ -61,13 +59,3 @@ def exit_unstarted() -> NoReturn:
         status = 0
     finally:
         os._exit(status)  # Python would go on after an exception in its start-up hook
-
-
-def main() -> None:
-    """Reports on a command that is not started. The argument is the job's folder."""
-    paths = sorted(glob.glob(f"{glob.escape(sys.argv[1])}/*.resume"))
-    if not paths:
-        show_start()
-        return
-    programs = dict.fromkeys(os.path.basename(path).partition("-")[0] for path in paths)
-    show_without_plan("unknown", message("dry-run-of-command", programs=", ".join(programs)))

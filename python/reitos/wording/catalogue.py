@@ -118,6 +118,7 @@ TEXTS = {
     "distributed-without-launcher": "it uses torch.distributed, and was not started by torchrun",
     "downtime-skipped": "The {pause} since the savepoint will not count towards time limits (moved: {names}).",
     "drawn-again": "The same code has run again with another result, as after a random draw. Accepting keeps the savepoint's values.",
+    "dry-run-as-last-started": "A dry run does not start the command. It compares {program} with the arguments and variables that the command last gave it.",
     "dry-run-of-command": "A dry run does not start this command, which could change files, so the plan for {programs} is unknown. Without --dry-run, a program still stops before any doubtful change.",
     "dry-run-without-savepoint": "There is no savepoint to continue from.",
     "duckdb-parts-lost": "A DuckDB connection was restored without {parts}.",

@@ -118,6 +118,9 @@ class RunInputs:
     def _find_variables(self, present_job: job_values.Values) -> list[str]:
         """Returns the names of the variables that were read, and have another value in this process."""
         present = recorder.inherited()
+        for name in os.environ.get(continue_options.UNKNOWN_VARIABLES, "").split():
+            if (saved := self._saved.variables.get(name)) and saved.value is not None:
+                present[name] = os.environ[name] = saved.value
         for name in present:
             if name.startswith(tuple(self._saved.prefixes)) and job_values.is_setting(name):
                 self._saved.variables.setdefault(name, Variable(None))

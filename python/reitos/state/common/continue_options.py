@@ -22,6 +22,7 @@ AS_SAVED = "as-saved"  # the run continues without them
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
          IF_SAVED, INEXACT, START_AGAIN, APPLY, AS_SAVED)
 SHOWN_PLAN = "REITOS_SHOWN_PLAN"  # for a cell's programs: the ID of the only plan that APPLY accepts
+UNKNOWN_VARIABLES = "REITOS_UNKNOWN_VARIABLES"  # names that a dry run takes from the savepoint; see dry_job.py
 
 
 def chosen() -> set[str]:

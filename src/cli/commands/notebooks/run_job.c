@@ -323,7 +323,7 @@ static int exec_dry_run(const struct cli *c, struct err *e)
     const char *args[] = {folder, c->conf.data, c->conf.mirror, NULL};
     paths_find(&paths, &c->conf);
     struct python_module module = {
-        .python = paths.python, .name = "reitos.script.dry_run", .args = args, .isolated = true};
+        .python = paths.python, .name = "reitos.script.dry_job", .args = args, .isolated = true};
     int rc = python_module_exec(&module, e);
     paths_free(&paths);
     return rc;
