@@ -1,4 +1,8 @@
-"""Loads a savepoint, for its cell to continue or for the user to look at, and keeps the later changes."""
+"""Loads a savepoint, for its cell to continue or for the user to look at, and keeps the later changes.
+
+To continue, load() makes a plan, asks for consent and applies the plan (docs/internals/plan.md). If any of these
+steps raises an exception, as a stop and a dry run do, the variables from before the load are put back.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ import contextlib
 import os
 import sys
 import textwrap
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -18,6 +22,7 @@ from reitos.autosave.continued_output import ContinuedOutput
 from reitos.autosave.corrections.corrections import Corrections
 from reitos.autosave.execution import key_of
 from reitos.autosave.going_back import GoingBack
+from reitos.autosave.inputs.changed import ChangedInputs
 from reitos.autosave.merge import markers
 from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.needs import Needs
@@ -145,64 +150,203 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
     return lines + later.notes + notes + placement.after_checkout(checkout.host)
 
 
+class _Present:
+    """The variables from before a load. `version` has them, unless they could not be saved."""
+
+    def __init__(self, checkout: Checkout) -> None:
+        self._checkout = checkout
+        checkout.changes.load_all()
+        self.version: int | None = checkout.settled()
+        self._values = dict(checkout.host.namespace)
+        self._names = set(self._values)
+        self._unsaved = checkout.changes.unsaved_names()
+
+    def free_saved(self) -> None:
+        """Frees the saved variables. put_back() then loads them from their version."""
+        for name in self._names - self._unsaved:
+            self._values.pop(name, None)
+
+    def put_back(self) -> None:
+        namespace = self._checkout.host.namespace
+        try:
+            if self.version:
+                with generators.trial_load():
+                    self._checkout.replace(self.version)  # also for what lies outside the variables
+        finally:
+            for name in namespace.keys() - self._names:
+                del namespace[name]
+            namespace.update(self._values)
+            self._checkout.changes.forget()
+
+
 @contextlib.contextmanager
-def _undone_on_failure(checkout: Checkout) -> Iterator[Callable[[], None]]:
-    """Yields a function that frees the saved variables. A failure then loads them from their version."""
-    namespace = checkout.host.namespace
-    checkout.changes.load_all()
-    version, present = checkout.settled(), dict(namespace)
-    names, unsaved = set(present), checkout.changes.unsaved_names()
-
-    def free_saved() -> None:
-        for name in names - unsaved:
-            present.pop(name, None)
-
+def _undone_on_failure(checkout: Checkout) -> Iterator[_Present]:
+    """Puts the present variables back if the block raises an exception."""
+    present = _Present(checkout)
     try:
         with generators.trial_load() as loaded:
-            yield free_saved
+            yield present
             loaded.clear()
     except BaseException:
-        try:
-            if version:
-                with generators.trial_load():
-                    checkout.replace(version)  # also for what lies outside the variables, such as settings
-        finally:
-            for name in namespace.keys() - names:
-                del namespace[name]
-            namespace.update(present)
-            checkout.changes.forget()
+        present.put_back()
         raise
 
 
 @contextlib.contextmanager
-def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[Callable[[], None]]:
+def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[_Present]:
     """As _undone_on_failure(), around a load that keeps the later changes."""
     try:
         later.prepare()
-        with _undone_on_failure(checkout) as free_saved:
+        with _undone_on_failure(checkout) as present:
             if later.runs_cells:  # they may change any of the present objects
-                free_saved()
-            yield free_saved
+                present.free_saved()
+            yield present
     except BaseException:
         later.abandon()
         raise
     later.commit()
 
 
-def _require_consent(plan: ChangePlan, autosave: Autosave, cell: RunningCell, command: Command) -> None:
-    """Raises PlanStopped or FilesDiffer unless the cell may continue with the plan."""
-    def quote(option: str) -> str:
-        words = [replace(autosave, needs_number=True).command, option]
-        if command.rerun and option != markers.AS_SAVED:
-            words += markers.RERUN, ",".join(map(str, command.rerun))
+class _Attempt:
+    """One attempt to continue a cell. make_plan() and apply() run within _merging(), which undoes a failure."""
+
+    def __init__(self, checkout: Checkout, constants: Constants, autosave: Autosave, cell: RunningCell,
+                 command: Command, corrections: Corrections) -> None:
+        self._checkout = checkout
+        self._constants = constants
+        self._autosave = autosave
+        self._cell = cell
+        self._command = command
+        self._corrections = corrections
+        self.later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
+        self._plan = ChangePlan(autosave.version, autosave.where)
+
+        # Set by make_plan().
+        self._running: dict[str, Any] = {}  # the savepoint's description of its cell
+        self._notes: list[str] = []
+        self._has_waited = False  # the savepoint was taken while a command ran
+        self._downtime: Downtime
+
+        self._code_notes: list[str] = []  # set by apply()
+
+    def check_newer_work(self) -> None:
+        """Raises FilesDiffer for a stale savepoint, which need not be loaded. A dry run goes on."""
+        file_guard.check_newer_work(self._plan, self._cell.execution, self._autosave)
+        if not self._command.dry_run:
+            file_guard.refuse_if_only_finding(self._plan)
+
+    def make_plan(self, present: _Present) -> None:
+        """Loads the savepoint on trial, and compares it with the present. Raises NotResumable."""
+        cell = self._cell
+        self._load()
+        written = self._running.get("written")
+        self._notes += file_guard.check_outputs(self._plan, cell, written, self._has_waited)
+        inputs = cell.inputs.draft(self._running, self._plan, cell.execution.gather)
+        if "frames" not in self._running:
+            self._resume_legacy(present)
+            return
+        if self._checkout.host.is_script:
+            self._compare_script(inputs, present)
+        else:
+            self._compare_notebook(inputs, present)
+        self._corrections.draft(self._plan)
+
+    def _load(self) -> None:
+        autosave = self._autosave
+        running, self._notes = _restore_exactly(self._checkout, autosave, self.later.head)
+        if running.get("where", autosave.where) != autosave.where:
+            raise NotResumable(message("position-differs", where=running["where"]))
+        self._running = running
+        self._downtime = Downtime(self._checkout.host, self._cell.source, autosave.count, running.get("clocks"))
+        if "frames" not in running:
+            return
+        self._has_waited = waits_for_command(running["frames"])
+        self._plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(self._cell)
+        if self.later.has_steps:
+            self._downtime.before_later_changes(running["frames"])
+
+    def _compare_script(self, inputs: ChangedInputs, present: _Present) -> None:
+        self.later.merge(self._running["frames"])
+        self._resume_frames(present)
+        if inputs or self._corrections.needs_setup:
+            from reitos.autosave.setup.rerun import SetUp
+            written = self._running.get("written")
+            SetUp(self._checkout, self._corrections, inputs, self._plan, written).draft_script()
+
+    def _compare_notebook(self, inputs: ChangedInputs, present: _Present) -> None:
+        from reitos.autosave.setup.notebook import NotebookChanges
+        changes = NotebookChanges(self._checkout, self.later, self._autosave, self._command, self._running,
+                                  inputs)
+        changes.merge(self._corrections)
+        self._resume_frames(present)
+        self._cell.amendments = changes.draft(self._plan, self._corrections)
+
+    def _resume_frames(self, present: _Present) -> None:
+        self._place_tensors(present)
+        self._cell.resumption = self._corrections.resume(self._running["frames"], self.later.redefined)
+
+    def _resume_legacy(self, present: _Present) -> None:
+        from reitos.autosave.legacy.positions import LegacyResumption
+        cell = self._cell
+        self.later.merge(None)
+        self._place_tensors(present)
+        self._corrections.require_unedited()
+        cell.namespace.update(self.later.redefined)
+        cell.resumption = LegacyResumption(self._running, self._autosave.where, self._constants, cell.namespace)
+
+    def _place_tensors(self, present: _Present) -> None:
+        """Gives the GPU memory of the present variables to those saved tensors that have not fitted yet."""
+        if not displaced.waiting():
+            return
+        present.free_saved()
+        if placement.after_checkout(self._checkout.host):
+            raise NotResumable(message("tensors-do-not-fit"))
+
+    def _quote(self, option: str) -> str:
+        """Returns the user's command with an answer added."""
+        words = [replace(self._autosave, needs_number=True).command, option]
+        if self._command.rerun and option != markers.AS_SAVED:
+            words += markers.RERUN, ",".join(map(str, self._command.rerun))
         return quote_command(" ".join(words))
 
-    if not command.dry_run:
-        file_guard.refuse_if_only_finding(plan)
-    answer = consent.Answer(accepts=continue_options.APPLY in continue_options.chosen() and not plan.is_newer,
-                            shown_id=os.environ.get(continue_options.SHOWN_PLAN, ""),
-                            is_shared=plan.has_programs or cell.host.is_script, is_dry_run=command.dry_run)
-    consent.require(plan, answer, cell.execution.gather, quote)
+    def require_consent(self) -> None:
+        """Raises PlanStopped or FilesDiffer unless the cell may continue with the plan."""
+        plan = self._plan
+        if not self._command.dry_run:
+            file_guard.refuse_if_only_finding(plan)
+        accepts = continue_options.APPLY in continue_options.chosen() and not plan.is_newer
+        answer = consent.Answer(accepts, shown_id=os.environ.get(continue_options.SHOWN_PLAN, ""),
+                                is_shared=plan.has_programs or self._checkout.host.is_script,
+                                is_dry_run=self._command.dry_run)
+        consent.require(plan, answer, self._cell.execution.gather, self._quote)
+
+    def apply(self, present: _Present) -> None:
+        """Makes the plan's changes, reads them back, and returns the run's files. Raises NotResumable."""
+        if present.version and any(change.apply for change in self._plan.changes):
+            present.free_saved()  # the changes may reach objects that the savepoint shares with them
+        self._plan.apply()
+        self._code_notes = self._corrections.finish()
+        self._notes += self._cell.execution.rewind_files(self._running.get("written"), self._has_waited)
+        self._notes += self._cell.inputs.commit(self._running, self._checkout.saver.ask, self._autosave.parent)
+
+    def begin(self, output: ContinuedOutput) -> dict[str, float] | None:
+        """Starts the cell's clocks and output, once nothing can be refused. Returns what load() does."""
+        cell = self._cell
+        running = self._running
+        saver = self._checkout.saver
+        cell.applied_changes = list(dict.fromkeys([*self._corrections.applied, *self.later.applied]))
+        applied = report.describe_applied(self._plan, reported=self.later.applied)
+        self._notes[:0] = self._code_notes + self.later.notes + applied
+        if isinstance(cell.resumption, Resumption):
+            is_edited = cell.source != self._autosave.source
+            self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
+        if self._downtime.has_moved:
+            saver.state.note_code(None)  # the cell's code does not show these changes
+        saver.coalescer.note_continued(running.get("includes", []))
+        output.begin(self._autosave, running.get("transcript"), self._notes)
+        work: dict[str, float] | None = running.get("work")
+        cell.execution.resume_clocks(work, running.get("written"))
+        return work
 
 
 def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, autosave: Autosave,
@@ -214,61 +358,10 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(message("unknown-continue-option", word=min(unknown),
                                    known=", ".join(continue_options.WORDS)))
-    later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
-    plan = ChangePlan(autosave.version, autosave.where)
-    file_guard.check_newer_work(plan, cell.execution, autosave)
-    if not command.dry_run:
-        file_guard.refuse_if_only_finding(plan)  # without the cost of loading
-    with _merging(checkout, later) as free_saved:
-        running, notes = _restore_exactly(checkout, autosave, later.head)
-        if running.get("where", autosave.where) != autosave.where:
-            raise NotResumable(message("position-differs", where=running["where"]))
-        has_waited = "frames" in running and waits_for_command(running["frames"])
-        if "frames" in running:
-            plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(cell)
-        notes += file_guard.check_outputs(plan, cell, running.get("written"), has_waited)
-        changed_inputs = cell.inputs.draft(running, plan, cell.execution.gather)
-        downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
-        if later.has_steps and "frames" in running:
-            downtime.before_later_changes(running["frames"])
-        notebook = None
-        if "frames" in running and not checkout.host.is_script:
-            from reitos.autosave.setup.notebook import NotebookChanges
-            notebook = NotebookChanges(checkout, later, autosave, command, running, changed_inputs)
-            notebook.merge(corrections)
-        else:
-            later.merge(running.get("frames"))
-        if displaced.waiting():
-            free_saved()
-            if placement.after_checkout(checkout.host):
-                raise NotResumable(message("tensors-do-not-fit"))
-        if "frames" in running:
-            cell.resumption = corrections.resume(running["frames"], later.redefined)
-            if notebook:
-                cell.amendments = notebook.draft(plan, corrections)
-            if checkout.host.is_script and (changed_inputs or corrections.needs_setup):
-                from reitos.autosave.setup.rerun import SetUp
-                SetUp(checkout, corrections, changed_inputs, plan, running.get("written")).draft_script()
-            corrections.draft(plan)
-        else:
-            from reitos.autosave.legacy.positions import LegacyResumption
-            corrections.require_unedited()
-            cell.namespace.update(later.redefined)
-            cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
-        _require_consent(plan, autosave, cell, command)
-        plan.apply()
-        corrected = corrections.finish()
-        notes[:0] = report.describe_applied(plan)
-        notes += cell.execution.rewind_files(running.get("written"), has_waited)
-        notes += cell.inputs.commit(running, checkout.saver.ask, autosave.parent)
-    notes = corrected + later.notes + notes
-    cell.applied_changes = list(dict.fromkeys([*corrections.applied, *later.applied]))
-    if isinstance(cell.resumption, Resumption):
-        notes += downtime.skip(cell.resumption.position, is_edited=cell.source != autosave.source)
-    if downtime.has_moved:
-        checkout.saver.state.note_code(None)  # the cell's code does not show these changes
-    checkout.saver.coalescer.note_continued(running.get("includes", []))
-    output.begin(autosave, running.get("transcript"), notes)
-    work: dict[str, float] | None = running.get("work")
-    cell.execution.resume_clocks(work, running.get("written"))
-    return work
+    attempt = _Attempt(checkout, constants, autosave, cell, command, corrections)
+    attempt.check_newer_work()
+    with _merging(checkout, attempt.later) as present:
+        attempt.make_plan(present)
+        attempt.require_consent()
+        attempt.apply(present)
+    return attempt.begin(output)

@@ -526,6 +526,8 @@ class Autosaver:
             if work and SUSPENDED not in self._request_part("metadata"):  # a move to a GPU job spares nothing
                 from reitos.autosave import spared_work
                 spared_work.record(cell, work, is_script=self._host.is_script)
+            if self._command.accepted_at is not None:  # the cell's programs may have newer changes
+                self._answer.close()
             self.failure = None
         except PlanStopped as stopped:
             self.failure = messages.reason_of(stopped)

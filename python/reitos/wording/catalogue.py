@@ -423,7 +423,7 @@ TEXTS = {
     "place-before-line": "before line {line}",
     "plan": "To continue {place}, with these changes:",
     "plan-abridged": "  and {count} more, which --dry-run --json lists",
-    "plan-applied": "Now in effect:",
+    "plan-applied": "Applied:",
     "plan-blocked": "Nothing has changed. First decide about the files, which neither --apply nor --as-saved does",
     "plan-empty": "The run would continue {place}, without changes.",
     "plan-lacks-programs": "The programs that the cell had started are not compared yet. Each makes its own plan when it continues.",

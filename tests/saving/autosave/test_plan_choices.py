@@ -76,6 +76,16 @@ def test_dry_run_leaves_variables_files_and_the_offer(nb):
     assert nb.value("os.environ.get('REITOS_CONTINUE')") == "None"
 
 
+def test_failure_after_applying_leaves_shared_objects_as_they_were(nb):
+    nb.run(SETUP)
+    nb.run("options = types.SimpleNamespace(size=int(open('size.ini').read()))")
+    nb.run(LOOP.replace("loader.size)", "options.size)"), "error")
+    (nb.folder / "size.ini").write_text("32")
+    nb.run("import reitos.autosave.execution\nreitos.autosave.execution.Execution.rewind_files = None")
+    assert "not callable" in nb.run("%reitos continue --apply", "error").reply["evalue"]
+    assert nb.value("options.size, loader.sizes") == "(64, [64, 64, 64])"
+
+
 def test_answer_reaches_the_program_of_a_cell(nb):
     (nb.folder / "train.py").write_text(SCRIPT)
     nb.c.execute(f"!{PYTHON} train.py")

@@ -19,6 +19,8 @@ export interface Stop {
   plan?: Plan;
   /** The user has accepted another plan. */
   isOutdated?: boolean;
+  /** The kernel is still making the plan, which takes as long as the set-up. */
+  isPending?: boolean;
   refusal?: string;
 }
 
@@ -61,5 +63,11 @@ export async function continueAndRun(panel: NotebookPanel, unfinished: Unfinishe
 }
 
 export async function showPlan(panel: NotebookPanel, unfinished: Unfinished, followers: CodeCell[]): Promise<void> {
-  setStop(panel, { unfinished, followers, plan: await requestPlan(panel, unfinished) });
+  setStop(panel, { unfinished, followers, isPending: true });
+  let plan: Plan | undefined;
+  try {
+    plan = await requestPlan(panel, unfinished);
+  } finally {
+    setStop(panel, plan && { unfinished, followers, plan });
+  }
 }

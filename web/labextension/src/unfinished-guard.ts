@@ -11,7 +11,7 @@ import type { NotebookPanel } from '@jupyterlab/notebook';
 
 import { message } from '../../common/messages';
 import type { Unfinished } from './api';
-import { attempt, beforeRestart, setStop } from './attempts';
+import { attempt, beforeRestart, setStop, stopOf } from './attempts';
 import { codeCells, findCell, submitted } from './continue';
 import type { StatusMonitor } from './monitor';
 import { countOf, unfinishedOf } from './unfinished';
@@ -132,6 +132,7 @@ export function guardUnfinishedCell(monitor: StatusMonitor): void {
         beforeRestart.delete(panel);
         setStop(panel, undefined);
       }
+      if (stopOf(panel)?.plan?.changes.length === 0) setStop(panel, undefined); // this cell may change something
     }
     submitted.add(cell);
     return execute(cell, ...rest).finally(() => submitted.delete(cell));

@@ -90,7 +90,7 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
       setActing(true);
       void reportFailure(`${label} failed`, action()).then(() => setActing(false));
     };
-    return <button disabled={isActing} title={title} onClick={onClick}>{label}</button>;
+    return <button disabled={isActing || stop?.isPending} title={title} onClick={onClick}>{label}</button>;
   };
   const { cause, resumable, inexact } = unfinished;
   const queued = queuedCells(panel, unfinished);
@@ -119,6 +119,7 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
       {stop?.refusal && <p role="alert"><b>Not continued:</b> {withCode(stop.refusal)}</p>}
       {stop?.isOutdated && <p role="alert"><b>Not continued:</b> {message('plan-outdated')}</p>}
       {inexact && <p><b>{message('cell-continues-inexactly', { why: inexact })}</b></p>}
+      {stop?.isPending && <p>Comparing the notebook with its savepoint…</p>}
       {plan && <PlanView plan={plan} />}
       {hasChanges ? answers : waysToContinue}
       {resumable && button(plan ? 'Refresh Plan' : 'Show Plan', () => showPlan(panel, unfinished, followers),
@@ -134,10 +135,10 @@ export function UnfinishedOffer({ monitor: { panel, status } }: { monitor: Statu
   return panel && unfinished ? <Offer key={unfinished.version} panel={panel} unfinished={unfinished} /> : <></>;
 }
 
-/** A restarted kernel does not offer the cell, but Run All may have tried to continue it. */
-function offerAfterRestart(panel: NotebookPanel): Unfinished | undefined {
-  const unfinished = stopOf(panel)?.unfinished;
-  return unfinished === beforeRestart.get(panel) ? unfinished : undefined;
+/** The kernel offers nothing while it makes a plan, or after a restart, when Run All may have tried to continue. */
+function rememberedOffer(panel: NotebookPanel): Unfinished | undefined {
+  const stop = stopOf(panel);
+  return stop && (stop.isPending || stop.unfinished === beforeRestart.get(panel)) ? stop.unfinished : undefined;
 }
 
 /** Keeps the offer below the cell's output. */
@@ -146,7 +147,7 @@ export function markUnfinishedCell(monitor: StatusMonitor): void {
   let shown = '';
   const update = () => {
     const { panel, status } = monitor;
-    const unfinished = unfinishedOf(status) ?? (panel ? offerAfterRestart(panel) : undefined);
+    const unfinished = unfinishedOf(status) ?? (panel ? rememberedOffer(panel) : undefined);
     const cell = panel && unfinished && findCell(panel, unfinished);
     if (cell && mark?.parent === cell && shown === JSON.stringify(unfinished)) return;
     mark?.dispose();

@@ -55,12 +55,14 @@ def as_text(plan: ChangePlan) -> str:
     return losses.join([message("plan", place=plan.place), *_lines(plan.changes)])
 
 
-def describe_applied(plan: ChangePlan) -> list[str]:
+def describe_applied(plan: ChangePlan, reported: list[str]) -> list[str]:
     """Returns the lines of a notice about the confirmed changes that were read back.
 
-    Certain changes have notices of their own, whose codes programs rely on.
+    Certain changes, corrected code and the `reported` names have notices of their own, on which programs rely.
     """
-    applied = [change for change in plan.changes if change.verdict is Verdict.CONFIRM and change.is_in_effect]
+    confirmed = [change for change in plan.changes
+                 if change.verdict is Verdict.CONFIRM and change.name not in reported]
+    applied = [change for change in confirmed if change.is_in_effect and change.kind is not Kind.CODE]
     if not applied:
         return []
     return [message("plan-applied"), *_lines(applied)]
