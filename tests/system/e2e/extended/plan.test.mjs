@@ -1,11 +1,12 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'node:test';
-import { fileURLToPath } from 'node:url';
 
+import { Daemon, repo } from '../daemon.mjs';
 import { press } from '../interface.mjs';
 import { CELLS, failAndRepair, settings } from '../plan.mjs';
 import { startDaemon } from '../repairs.mjs';
 
-const PYTHON = fileURLToPath(new URL('../../../../build/venv-ml/bin/python', import.meta.url));
 const DATA = `import os, time, torch
 from torch.utils.data import DataLoader, TensorDataset
 torch.manual_seed(0)
@@ -26,9 +27,20 @@ for epoch in range(1, 5):
         samples += len(x); sizes.add(len(x))
     print("epoch", epoch)`;
 
+function startWithTorch(context) {
+  const daemon = new Daemon();
+  context.after(() => daemon.stop());
+  const folder = join(daemon.home, 'jupyter/kernels/python3');
+  const argv = [join(repo, 'build/venv-ml/bin/python'), '-m', 'ipykernel_launcher', '-f', '{connection_file}'];
+  mkdirSync(folder, { recursive: true });
+  writeFileSync(join(folder, 'kernel.json'), JSON.stringify({ argv, display_name: 'PyTorch', language: 'python' }));
+  daemon.env = { OMP_NUM_THREADS: '1' };
+  return daemon.start('--preload', '');
+}
+
 test('plan: half the batch size, with default timers', async context => {
   const cells = [DATA, LOADER, MODEL, TRAINING, 'print(samples, sorted(sizes))'];
-  await failAndRepair(context, await startDaemon(context, '--python', PYTHON), cells, async (lab, offer, picture) => {
+  await failAndRepair(context, await startWithTorch(context), cells, async (lab, offer, picture) => {
     await picture('out of memory');
     await lab.run(1, LOADER.replace('64', '32'));
     await press(offer, 'Continue and Run 1 Queued Cell');
