@@ -27,7 +27,7 @@ class Fault:
     patch: str = ""  # a new cell that repairs it, in place of running a corrected cell of DATA_CELLS again
     edits: list = field(default_factory=list)  # the names of the harmless ones
     is_common: bool = True  # it must not be refused
-    spent: str = ""  # what a notice must name if the repair comes too late to have an effect
+    is_spent: bool = False  # at the savepoint, the repair would have no effect in plain Python
 
     @property
     def owner(self):
@@ -116,7 +116,7 @@ def wrong_default(fault, program, random):
     fault.put(f"value += 6 / {use}")
     fault.change(f"{fault.owner}.parameters", f", {name}={form % 0}", f", {name}={form % right}")
     if fault.site in RUNNING:
-        fault.how, fault.spent = "of a running function", name
+        fault.how, fault.is_common = "of a running function", False
 
 
 def dead_local(fault, program, random):
@@ -147,7 +147,8 @@ def bad_sample(fault, program, random):
     elif fault.how == "catch":
         fault.change("use", "", "try:\n    value = sample * 2\nexcept TypeError:\n    value = 0")
     elif fault.how in ("filter", "cell run again") and (program.feed == "list" or program.host == "module"):
-        fault.how, fault.spent = f"{fault.how}, while the loop holds the list", "samples"
+        fault.is_spent = fault.how == "filter"
+        fault.how += ", while the loop holds the list"
 
 
 def wrong_bound(fault, program, random):
@@ -156,7 +157,7 @@ def wrong_bound(fault, program, random):
     if program.shape == "while":
         fault.how, fault.is_common = "of a while loop", False
     else:
-        fault.how, fault.spent = "of a for loop", f"range({STEPS})"
+        fault.how = "of a for loop"
 
 
 KINDS = {kind.__name__.replace("_", " "): kind for kind in (
@@ -224,7 +225,5 @@ def generate(random, program, site, step, number, is_only):
     fault = Fault(site, STEPS if site in ("after", "caller") else step, number)
     fault.kind = random.choice(kinds_for(site, program, is_only))
     KINDS[fault.kind](fault, program, random)
-    if fault.spent:
-        fault.is_common = False
     add_edits(fault, program, random)
     return fault

@@ -1,7 +1,7 @@
 """Saves, kills and describes a session. Its cells import this module on both sides.
 
-On REITOS, end_of() follows the plan in the file that REPAIR_CUES names. In plain Python it runs the later
-cells that belong to a savepoint.
+On REITOS, end_of() follows the cues in the symbolic link that REPAIR_CUES names. A file would count as a changed
+input of the run. In plain Python, it runs the later cells that belong to a savepoint.
 """
 
 import contextlib
@@ -31,11 +31,12 @@ def end_of(step):
     if PLAN:
         from autosave_cues import kill_now, save_now
 
-        with open(PLAN) as file:
-            plan = json.load(file)
+        plan = json.loads(os.readlink(PLAN))
         print("in run", plan["run"])  # tells new output from that which a savepoint held
         if step == plan["kill"]:
             kill_now()
+        if step == plan["fail"]:
+            raise MemoryError
         if step in plan["saves"]:
             save_now()
 
@@ -48,9 +49,8 @@ def result_of(probe, namespace):
         return type(error).__name__
 
 
-def report(namespace, probes):
-    """Prints the variables, what they share, the log and the results of `probes`, which may change them all."""
-    global is_probing
+def describe(namespace):
+    """Returns descriptions of the variables, what they share, and the log."""
     found, graphs = {}, {}
     for name, value in sorted(namespace.items()):
         if isinstance(value, types.ModuleType) and not name.startswith("_"):
@@ -65,6 +65,27 @@ def report(namespace, probes):
     if os.path.exists(LOG):
         with open(LOG) as file:
             found[LOG] = file.read()
+    return found
+
+
+def report_only(namespace, names):
+    print("report", json.dumps(describe({name: namespace[name] for name in names if name in namespace})))
+
+
+def report_with_code(namespace):
+    """Prints the description and hashes of the functions and methods, without changing anything."""
+    found = describe({name: value for name, value in namespace.items() if name != "parser"})  # Graph cannot read it
+    for name in found.keys() & namespace.keys():
+        value = namespace[name]
+        members = vars(value).values() if isinstance(value, type) else [value]
+        found[f"code of {name}"] = [hash(each.__code__) for each in members if isinstance(each, types.FunctionType)]
+    print("report", json.dumps(found))
+
+
+def report(namespace, probes):
+    """Prints the description and the results of `probes`, which may change all variables."""
+    global is_probing
+    found = describe(namespace)
     is_probing = True
     found.update((f"call of {probe}", result_of(probe, namespace)) for probe in probes)
     print("report", json.dumps(found))

@@ -1,13 +1,16 @@
 """Builds the session of a seed: a program, its faults, and what the user does about each."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from repairs import faults, programs
+from repairs.outcomes import ANY, CONTINUES, UNASKED
 from repairs.programs import DATA_CELLS, LONG_CELL, MODULE, STEPS
+from repairs.users import ASK_FIRST
 
 ORDERS = "same process", "kill, repair", "repair, kill", "kill before the fault", "kill after continuing"
 DELIVERIES = "metadata", "below the command", "notebook file"
+FREE_EDITS = {"comment", "comment inside", "inserted after the loop"}
 
 
 @dataclass(frozen=True)
@@ -28,6 +31,19 @@ class Round:
     order: str
     cells: tuple
 
+    @property
+    def options(self):
+        """Returns how the user tries to continue. A repair without effect must be asked about, and is declined."""
+        if self.fault.is_spent:
+            return ("",)
+        return ASK_FIRST
+
+    def is_certain(self):
+        """Returns whether the user only corrects a line that has yet to run."""
+        if self.fault.kind != "typo" or self.fault.site not in ("after", "caller"):
+            return False
+        return FREE_EDITS.issuperset(self.fault.edits) and not self.cells
+
 
 @dataclass(frozen=True)
 class Session:
@@ -35,6 +51,38 @@ class Session:
     rounds: tuple
     revisions: tuple  # the program's sources at first, and after each repair
     delivery: str  # how the corrected long cell reaches the kernel
+
+    @property
+    def is_script(self):
+        return self.delivery == "script"
+
+    def allowed(self, number):
+        """Returns the outcomes that pass in a round."""
+        rounds = self.rounds[:number + 1]
+        if all(each.is_certain() and not self.program.is_in_module(each.fault.site) for each in rounds):
+            return UNASKED
+        return CONTINUES if all(each.fault.is_common for each in rounds) else ANY
+
+    def labels(self, number):
+        each = self.rounds[number]
+        yield "repair", f"{each.fault.kind}: {each.fault.how}"
+        yield "site", each.fault.site
+        yield "loop in", self.program.host
+        yield "shape", self.program.shape
+        yield "order", each.order
+        yield "delivery", self.delivery
+        if self.program.is_timed:
+            yield "shape", "%%time"
+        if number:
+            yield "order", "second fault"
+        for name in each.fault.edits:
+            yield "edit", name
+
+    def cells_before(self, revision):
+        """Returns the cells that the user runs before this revision of the long cell."""
+        if revision:
+            return self.rounds[revision - 1].cells
+        return [Cell(name, source) for name, source in self.revisions[0].items() if name != LONG_CELL]
 
     def long_cell(self, revision):
         return "%%time\n" * self.program.is_timed + self.revisions[revision][LONG_CELL]
@@ -57,6 +105,9 @@ class Session:
             parts.append(f"# ==== savepoints after {each.saves}; {each.fault.error} in step {each.fault.step}; "
                          f"{each.order}\n")
             parts += [f"# -- {cell.name}\n{cell.source.rstrip()}\n" for cell in each.cells]
+            if self.is_script:
+                parts += [f"# -- {name}\n{source}" for name, source in self.revisions[number].items()
+                          if name != LONG_CELL and source != self.revisions[number - 1][name]]
             is_edited = self.long_cell(number) != self.long_cell(number - 1)
             parts.append(f"# -- %reitos continue ({self.delivery})\n" + self.long_cell(number) * is_edited)
         return "".join(parts)
@@ -71,7 +122,7 @@ def later_cells(random, program, sources, number):
         Cell("scratch loop", "for step in range(3):\n    value = step", program.host != "cell"),
         Cell("rebind", f"rate = {random.choice((0.25, 0.125, 0.5))}", True),
         Cell("change in place", f"options['decay'] = {random.choice((0.25, 0.125, 0.5))}", True),
-        Cell("change the loop's object", "history.append('stray')"),
+        Cell("change the loop's object", "history.append('stray')", True),
         Cell("mistype", "histroy", error="NameError"),
     ]
     if number == 0:
@@ -122,3 +173,14 @@ def generate(seed):
         order = random.choices(ORDERS, (5, 2, 2, 1, 1))[0]
         rounds.append(Round(fault, tuple(saves), saved, order, tuple(cells)))
     return Session(program, tuple(rounds), tuple(revisions), random.choices(DELIVERIES, (2, 1, 1))[0])
+
+
+def generate_script(seed):
+    """Returns the session as one script, without later cells. Every repair edits a file."""
+    session = generate(seed)
+    rounds = []
+    for each in session.rounds:
+        order = "after the error" if each.order == "same process" else "kill before the fault"
+        rounds.append(replace(each, fault=replace(each.fault, is_spent=False), order=order, cells=()))
+    program = replace(session.program, is_timed=False)
+    return replace(session, program=program, rounds=tuple(rounds), delivery="script")
