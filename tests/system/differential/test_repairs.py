@@ -1,45 +1,60 @@
-"""Late faults and their repairs with fixed seeds, and checks of the harness itself."""
+"""Repairs of code, settings and data with fixed seeds, and checks of the harness itself."""
 
 from dataclasses import replace
 
 import pytest
-from repairs import faults, programs, scripts, sessions
-from repairs.runner import Outcome, Result, Runner, printed, run_plain
-from repairs.tally import Tally, is_acceptable
+from repairs import families, faults, habit_runner, habit_sessions, habits, programs, sessions
+from repairs.outcomes import Failure, Outcome, printed
+from repairs.runner import run_plain
+from repairs.tally import Tally
+from repairs.users import NotebookUser, Users
 from variations import quick_and_extended
 
-QUICK = range(24)
-QUICK_SCRIPTS = 0, 1, 2, 3, 160  # the last one adds a constant to a module
-EXTENDED = [range(first, first + 50) for first in range(1000, 1500, 50)]
+QUICK = {
+    "cell-settings": range(10),
+    "script-settings": range(4),
+    "cell-code": range(8),
+    "script-code": (0, 160),  # the last one adds a constant to a module
+}
+EXTENDED = [range(first, first + 50) for first in range(0, 1000, 50)]
 
 
 @pytest.fixture(scope="module")
-def runner():
-    with Runner() as started:
+def users():
+    with Users() as started:
         yield started
 
 
-def check_seeds(runner, generate, seeds):
+def check_seeds(users, seeds):
+    """Runs the sessions of `seeds`, which maps each seed to its family."""
     tally, failures = Tally(), []
-    for seed in seeds:
-        session = generate(seed)
-        result = runner.run(session)
-        tally.add(session, result)
-        if not is_acceptable(session, result):
-            failures.append(f"Seed {seed}:\n{session}{result.outcome.value}: {result.detail}")
+    for seed, family in seeds.items():
+        session = families.FAMILIES[family](seed)
+        result = families.run(users, session)
+        tally.add(family, session, result)
+        if result.outcome is Outcome.FAILED:
+            failures.append(f"Seed {seed} --only {family}:\n{session}{result.detail}")
     print(tally)
     assert not failures, f"{len(failures)} failed. {failures[0]}"
 
 
-@pytest.mark.parametrize("seeds", quick_and_extended([QUICK, *EXTENDED], [QUICK]), ids=str)
-def test_a_repaired_cell_equals_the_corrected_program(runner, seeds):
-    check_seeds(runner, sessions.generate, seeds)
+@pytest.mark.parametrize("family", QUICK)
+def test_a_changed_run_equals_plain_python_or_stops(users, family):
+    check_seeds(users, dict.fromkeys(QUICK[family], family))
 
 
-@pytest.mark.parametrize("seeds", quick_and_extended([QUICK_SCRIPTS, *EXTENDED[:4]], [QUICK_SCRIPTS]), ids=str)
-def test_a_repaired_script_equals_the_corrected_program(seeds):
-    with scripts.ScriptRunner() as runner:
-        check_seeds(runner, scripts.generate, seeds)
+@pytest.mark.extended
+@pytest.mark.parametrize("seeds", EXTENDED, ids=str)
+def test_many_changed_runs_equal_plain_python_or_stop(users, seeds):
+    check_seeds(users, {seed: families.family_of(seed) for seed in seeds})
+
+
+@pytest.mark.parametrize("seeds", quick_and_extended([range(6), *EXTENDED[:4]], [range(6)]), ids=str)
+def test_an_undisturbed_experiment_equals_its_twin(seeds):
+    for seed in seeds:
+        experiment = habit_sessions.generate(seed, is_script=seed % 2 == 1).experiment
+        own = habit_runner.run_plain(experiment, experiment.cells().values(), {})
+        assert own == habit_runner.run_plain(experiment, experiment.twin(), {}), experiment
 
 
 @pytest.mark.parametrize("seeds", quick_and_extended([range(6), *EXTENDED], [range(6)]), ids=str)
@@ -52,8 +67,9 @@ def test_a_fault_changes_nothing_before_it_strikes(seeds):
             assert printed(faulty.stdout)[:programs.STEPS] == corrected[:each.fault.step], session
 
 
-def test_a_seed_decides_the_session():
-    assert sessions.generate(1) == sessions.generate(1) != sessions.generate(2)
+@pytest.mark.parametrize("generate", families.FAMILIES.values(), ids=families.FAMILIES)
+def test_a_seed_decides_the_session(generate):
+    assert generate(1) == generate(1) != generate(2)
 
 
 def test_the_seeds_use_every_kind_and_site_and_most_repairs_are_common():
@@ -63,25 +79,57 @@ def test_the_seeds_use_every_kind_and_site_and_most_repairs_are_common():
     assert sum(fault.is_common for fault in found) > 0.8 * len(found)
 
 
-@pytest.mark.parametrize("outcome", [Outcome.REFUSED, Outcome.NO_EFFECT])
-def test_a_common_repair_must_continue(outcome):
+def test_the_seeds_use_every_habit_and_most_must_continue():
+    rounds = [each for seed in range(300) for each in habit_sessions.generate(seed).rounds]
+    assert {each.habit for each in rounds} == set(habits.HABITS)
+    assert sum(Outcome.STOPPED not in each.edit.allowed for each in rounds) > 0.7 * len(rounds)
+
+
+def session_with(habit):
+    """Returns the first session of a notebook that has only this habit, after an error."""
+    candidates = map(habit_sessions.generate, range(1000))
+    return next(session for session in candidates
+                if [(each.habit, each.order) for each in session.rounds] == [(habit, "error")])
+
+
+@pytest.mark.parametrize(("habit", "outcome"), [
+    ("new batch_size", Outcome.STOPPED), ("no edit", Outcome.APPLIED), ("data edited too late", Outcome.EQUAL),
+    ("other split", Outcome.APPLIED)])
+def test_a_needless_stop_or_a_missing_one_fails(habit, outcome):
+    with pytest.raises(Failure):
+        families.judge(session_with(habit), {0: outcome})
+
+
+def test_a_common_repair_must_continue():
+    with pytest.raises(Failure):
+        families.judge(sessions.generate(1), {0: Outcome.STOPPED})
+
+
+def test_a_change_that_plain_python_lacks_is_found(users):
     session = sessions.generate(1)
-    assert session.rounds[0].fault.is_common
-    assert not is_acceptable(session, Result(outcome, "", 0))
+    first = replace(session.rounds[0], cells=(*session.rounds[0].cells, sessions.Cell("extra", "extra = 1")))
+    result = families.run(users, replace(session, rounds=(first, *session.rounds[1:])))
+    assert result.outcome is Outcome.FAILED and "\nextra:" in result.detail, result.detail
 
 
-def run_with_cell(runner, seed, source):
-    session = sessions.generate(seed)
-    first = replace(session.rounds[0], cells=(*session.rounds[0].cells, sessions.Cell("extra", source)))
-    return runner.run(replace(session, rounds=(first, *session.rounds[1:])))
+def test_a_setting_that_does_not_arrive_is_found(users):
+    session = session_with("no edit")
+    each = session.rounds[0]
+    edit = replace(each.edit, meanings=("arguments.epochs = 5",))
+    result = families.run(users, replace(session, rounds=(replace(each, edit=edit),)))
+    assert result.outcome is Outcome.FAILED and "\noutput:" in result.detail, result.detail
 
 
-def test_a_change_that_plain_python_lacks_is_found(runner):
-    result = run_with_cell(runner, 1, "extra = 1")
-    assert result.outcome is Outcome.FAILED and result.detail.startswith("at the end:\nextra:"), result.detail
+def test_a_change_across_a_stop_is_found(users, monkeypatch):
+    run = NotebookUser.run
 
+    def run_and_change(user, cues, option=None):
+        output = run(user, cues, option)
+        if option is not None:
+            user.run_cell("extra", "extra = open('extra.txt', 'w').close()")
+        return output
 
-def test_a_change_across_a_refusal_is_found(runner):
-    """The session is refused for a renamed variable. The extra cell differs between the two kernels."""
-    result = run_with_cell(runner, 33, "extra = __import__('os').getpid()")
-    assert result.outcome is Outcome.FAILED and "(plain: before it):\nextra:" in result.detail, result.detail
+    monkeypatch.setattr(NotebookUser, "run", run_and_change)
+    result = families.run(users, session_with("line above the place"))
+    assert result.outcome is Outcome.FAILED
+    assert "\nextra:" in result.detail and "\nextra.txt:" in result.detail, result.detail
