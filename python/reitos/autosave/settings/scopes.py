@@ -34,6 +34,7 @@ class Frame:
     code: types.CodeType | None = None  # None at the top level
     live: set[str] = field(default_factory=set)  # of a saved frame: the variables that it may still read
     recomputed: dict[str, Any] = field(default_factory=dict)  # variables that the savepoint has left out
+    outer_loops: int = 0  # its first running loops, which belong to the set-up and do not count
 
     @property
     def is_library(self) -> bool:
@@ -61,12 +62,14 @@ class Frame:
 
     def loops(self) -> list[ast.For | ast.While]:
         """Returns the running loops, from the outermost."""
-        return [node for node, child in zip(self.path, (*self.path[1:], None), strict=False)
-                if isinstance(node, (ast.For, ast.While)) and (child is None or child in node.body)]
+        loops = [node for node, child in zip(self.path, (*self.path[1:], None), strict=False)
+                 if isinstance(node, (ast.For, ast.While)) and (child is None or child in node.body)]
+        return loops[self.outer_loops:]
 
     def iterator_slots(self) -> list[int]:
         """Returns the places of the running `for` loops' iterators in the stack, from the outermost."""
-        return [slot for slot, value in enumerate(self.stack) if hasattr(type(value), "__next__")]
+        slots = [slot for slot, value in enumerate(self.stack) if hasattr(type(value), "__next__")]
+        return slots[self.outer_loops:]
 
 
 @dataclass(eq=False)
