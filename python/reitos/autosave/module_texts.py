@@ -1,4 +1,4 @@
-"""Keeps the text of the user's modules in a savepoint, so that a new process can tell what an edit has changed."""
+"""Keeps the text of the user's modules in a savepoint, so that a new process can tell what was edited."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import signal
 import socket
 
 import pytest
-from cli import Cli
+from cli import REPO, Cli
 from long_cells import CUES, install_cues
 from waiting import DEADLINE, wait_until
 
@@ -110,7 +110,8 @@ def test_set_up_has_no_side_effects_and_no_noise(project):
 
 
 def test_edited_module_new_lines_and_library_settings(project):
-    (project.work / "config.py").write_text("import types\nSIZE = 64\nshared = types.SimpleNamespace(size=SIZE)")
+    (project.work / "config.py").write_text(
+        "import types\nSIZE = 64\nshared = types.SimpleNamespace(size=SIZE)")
     project.start(CLASSES + "import config, os, sys\nbatches = Batches(config.SIZE // 2)\n"
                   "held = [config.shared]" + LOOP)
     project.edit("64", "8", "config.py")
@@ -168,7 +169,7 @@ def test_plan_names_what_the_running_iteration_keeps(project):
     project.start(CLASSES + FOLDS.replace("FOLDS", "map(int, '012')"), "60")
     project.edit("Batches(size)", "Batches(-size)")
     plan = project.plan("30")
-    assert "line-has-used-old-value" in plan["line 24 (`size = base + fold`)"]
+    assert "setting-stale" in plan["batches"]
     assert "edit-from-next-iteration" in plan["line 15 (`batches = Batches(-size)`) of train()"]
 
 
@@ -202,3 +203,16 @@ def test_interrupted_set_up_leaves_no_process_or_file(project, number):
     wait_until(lambda: not project.cli.processes(), "the scratch processes to end")
     assert not list(scratch.glob("*/*"))
     assert project.finish("as-saved").out == "[64, 64, 64, 64]\n"
+
+
+@pytest.mark.extended
+def test_hydra_takes_an_override_and_an_edited_file(project):
+    [packages] = (REPO / "build/venv-launchers").glob("lib/*/site-packages")
+    project.cli.env["PYTHONPATH"] += os.pathsep + str(packages)
+    (project.work / "config.yaml").write_text("size: 60\nextra: 4\nstamp: ${now:%H%M%S%f}\n")
+    project.start(CLASSES + "import hydra\n@hydra.main('.', 'config', None)\ndef main(config):\n"
+                  "    batches = Batches(config.size + config.extra)" + LOOP.replace("\n", "\n    ")
+                  + "print(config.size)\nmain()", "hydra.job.chdir=True")
+    project.edit("60", "30", "config.yaml")
+    assert project.finish("apply", "hydra.job.chdir=True", "extra=2").out == "[64, 64, 32, 32]\n30\n"
+    assert len(list(project.work.glob("outputs/*/*"))) == 1

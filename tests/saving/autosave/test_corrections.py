@@ -33,13 +33,21 @@ def nb(daemon, request):
     notebook.close()
 
 
-def continue_with(nb, source, status="ok", **metadata):
-    content = {"code": "%reitos continue", "silent": False, "store_history": True, "user_expressions": {},
-               "allow_stdin": False}
+def continue_with(nb, source, status="ok", option="", **metadata):
+    content = {"code": f"%reitos continue {option}", "silent": False, "store_history": True,
+               "user_expressions": {}, "allow_stdin": False}
     request = nb.c.request("execute_request", content, metadata={"reitos_source": source, **metadata})
     result = Result(nb.c.collect(request, 120))
     assert result.status == status, [message["content"] for message in result.messages]
     return result
+
+
+def apply_after_stop(nb, source, status="ok"):
+    """Returns the plan at which continuing stops, after accepting it."""
+    stopped = continue_with(nb, source, "error").reply["evalue"]
+    assert "--apply" in stopped
+    continue_with(nb, source, status, "--apply")
+    return stopped
 
 
 def in_plain_python(*sources):
@@ -102,29 +110,24 @@ def test_kill_before_the_corrected_cell_has_saved(nb):
     assert nb.value("done") == repr(list(range(8)))
 
 
-def test_edits_to_lines_that_have_run_are_named(nb):
+def test_edits_to_lines_that_have_run_go_through_the_set_up(nb):
     nb.run("def load():\n    return 1\nclass Model:\n    def __init__(self):\n        self.size = 1")
     nb.run("load(); model = Model()\n" + CELL, "error")
     nb.run("def load():\n    return 2\nclass Model:\n    def __init__(self):\n        self.size = 2")
     edited = "load(); model = Model()\n" + FIXED.replace("rate = 1", "rate = 2").replace("range(8)", "range(7)")
-    result = continue_with(nb, edited)
-    [notice] = result.of("display_data")
-    assert "no effect" in notice["content"]["data"]["text/html"].partition("<details>")[0]
-    shown = nb.shown(result)
-    [line] = [line for line in shown.splitlines() if "no effect" in line]
+    plan = apply_after_stop(nb, edited)
     for named in "line 2 (`rate = 2`)", "line 3 (`for i in range(7):`)", "load()", "Model.__init__()":
-        assert named in line
-    assert nb.value("done, model.size") == repr((list(range(8)), 1))
+        assert named in plan
+    assert nb.value("done, model.size") == repr(([0, 1, 2, 6, 8, 10, 12], 2))
 
 
 @pytest.mark.parametrize(("edited", "reason"), [
     ("print(1)", "line 2 (`for i in range(8):`), which the corrected code no longer has"),
     (FIXED.replace("for i in range(8)", "for i, x in enumerate('ab')"), "line 2 (`for i in range(8):`)"),
     (FIXED + FIXED, "cannot be told from a similar line"),
-    ("size = len(done)\n" + FIXED + "print(size)", "line 1 (`size = len(done)`) is above the saved place"),
     ("import missing_package\n" + FIXED, "line 1 (`import missing_package`) raised ModuleNotFoundError"),
     (FIXED.replace("rate", "speed"), "line 1 (`speed = 1`) seems to rename rate"),
-], ids=["gone", "other_items", "ambiguous", "needs_a_passed_line", "import_fails", "renamed"])
+], ids=["gone", "other_items", "ambiguous", "import_fails", "renamed"])
 def test_refusal_names_the_line_and_changes_nothing(nb, edited, reason):
     nb.run("def helper():\n    return 1")
     nb.run(CELL, "error")
@@ -238,27 +241,27 @@ def test_edit_above_a_suspended_generator_is_named(nb):
     nb.run(define)
     nb.run(CELL.replace("range(8)", "stream()"), "error")
     nb.run(define.replace("=1", "=2").replace("= 0", "= 1"))
-    shown = nb.shown(nb.run("%reitos continue", "error"))
-    assert "the default of scale for the running call of stream(), line 2 (`shift = 1`) of stream()" in shown
+    doubts = nb.doubts()
+    for edit in "the default of scale of stream()", "line 2 (`shift = 1`) of stream()":
+        assert doubts[edit] == "edit-without-effect"
 
 
-@pytest.mark.parametrize(("edited", "results"), [("scale", [6, 8]), ("shift", [3, 4])])
-def test_edit_of_a_finished_factory_is_named_unless_it_applies(nb, edited, results):
+@pytest.mark.parametrize("edited", ["scale", "shift"])
+def test_edit_of_a_finished_factory_applies(nb, edited):
     define = ("def make():\n    shift = 1\n    def score(x, scale=1):\n        return x * scale * shift\n"
               "    return score\nscore = make()\n")
     nb.run(define + CELL.replace("i * rate", "score(i)"), "error")
     define = re.sub(f"({edited} ?= ?)1", r"\g<1>2", define)
-    shown = nb.shown(continue_with(nb, define + FIXED.replace("i * rate", "score(i)")))
-    assert nb.value("done[3:5]") == repr(results)
-    assert ("no effect" in shown) == (edited == "shift")
+    continue_with(nb, define + FIXED.replace("i * rate", "score(i)"), option="--apply")
+    assert nb.value("done[3:5]") == "[6, 8]"
 
 
-def test_edited_default_of_a_function_that_the_factory_has_called_is_named(nb):
+def test_edited_default_of_a_function_that_the_factory_has_called(nb):
     define = ("def make():\n    def start(scale=1): return scale\n    first = start()\n"
               "    return lambda x: x * first\nscore = make()\n")
     nb.run(define + CELL.replace("i * rate", "score(i)"), "error")
-    shown = nb.shown(continue_with(nb, define.replace("=1", "=2") + FIXED.replace("i * rate", "score(i)")))
-    assert "have already run: make()" in shown and nb.value("done") == repr(list(range(8)))
+    plan = apply_after_stop(nb, define.replace("=1", "=2") + FIXED.replace("i * rate", "score(i)"))
+    assert "make()" in plan and nb.value("done[3:5]") == "[6, 8]"
 
 
 SCORE = "def score(x, scale=size): return int(x * scale)"
@@ -357,8 +360,8 @@ def test_new_default_of_a_running_closure_reads_the_function_around_it(nb, call)
 
 def test_lambda_of_a_replaced_line_keeps_its_code(nb):
     nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
-    shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))
-    assert "no effect" in shown and nb.value("done") == repr(list(range(8)))
+    apply_after_stop(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)"))
+    assert nb.value("done") == repr(list(range(8)))
 
 
 FIT = """def logged(function):
@@ -379,7 +382,7 @@ class Model:
 def test_argument_reaches_the_running_call(nb, old, new):
     nb.run(FIT)
     nb.run(f"Model().fit({old})", "error")
-    assert "no effect" in nb.shown(continue_with(nb, f"Model().fit({old.replace('6', '3')})", "error"))
+    assert "6 -> 5" in continue_with(nb, f"Model().fit({old.replace('6', '5')})", "error").reply["evalue"]
     shown = nb.shown(continue_with(nb, f"Model().fit({new})"))
     assert "With your changes to batch of fit()." in shown and "no effect" not in shown
     assert nb.value("done") == repr([1024] * 3 + [32] * 3)
@@ -400,3 +403,22 @@ def test_cell_without_its_id_is_found_by_its_text(nb):
     save_notebook(nb, FIXED)
     nb.run("%reitos continue")
     assert nb.value("done") == repr(list(range(8)))
+
+
+@pytest.mark.parametrize("magic", ["%%time", "%run"])
+def test_set_up_runs_again_under_a_magic(nb, magic):
+    def cell(code):
+        if magic == "%run":
+            (nb.folder / "train.py").write_text(f"{CUES}\n{code}")
+            return "!echo ran >> commands\n%run train.py"
+        return f"%%time\n!echo ran >> commands\n{code}"
+
+    code = "done = []\n" + FIXED.replace("rate = 1", "rate = int('1')") + "    kill_if(i == 4)"
+    nb.run_until_killed(cell(code))
+    edited = cell(code.replace("'1'", "'2'"))
+    assert "1 -> 2" in continue_with(nb, edited, "error").reply["evalue"]
+    applied = continue_with(nb, edited, option="--apply")
+    assert nb.value("done[:5]") == "[0, 1, 2, 6, 8]"
+    assert (nb.folder / "commands").read_text() == "ran\n"
+    if magic == "%%time":  # a script that was just written is too new for the outcome to be kept
+        assert "set-up-running" not in str(applied.messages)

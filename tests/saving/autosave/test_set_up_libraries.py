@@ -1,4 +1,4 @@
-"""Set-ups that use libraries get through the scratch processes. Their GPU and their other rank are simulated."""
+"""Set-ups that use libraries get through the scratch processes. The GPU and other ranks are simulated."""
 
 import os
 import socket

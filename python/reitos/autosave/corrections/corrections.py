@@ -246,7 +246,7 @@ class Corrections:
             if code is None:
                 _require_same_source(saved)
                 corrected.append(saved)
-                self._plan.depth += frames.count_loops(saved)
+                self._plan.depth += len(running_loops.frame_of(saved).loops())
                 continue
             self._require_accepted(saved["function"], code)
             frame = frames.CorrectedFrame(saved, code, corrected, self._plan)
@@ -401,7 +401,8 @@ class Corrections:
         plan = self._plan
         plan.apply()
         for name, text in plan.unbound.items():
-            scopes = [frame.namespace for frame in running_loops.frames_of(self.position, self.source, self._host)]
+            running = running_loops.frames_of(self.position, self.source, self._host)
+            scopes = [frame.namespace for frame in running]
             scopes += map(frames.values_of, self.position["functions"])
             if not any(name in scope for scope in scopes):
                 raise NotResumable(message("new-line-passed", statement=text, name=name))

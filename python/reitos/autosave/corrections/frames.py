@@ -67,12 +67,6 @@ def running_call(saved: SavedFunction) -> functions.RunningCall:
     return functions.RunningCall(saved["function"], values_of(saved))
 
 
-def count_loops(saved: SavedFunction) -> int:
-    """Returns the number of the frame's running loops."""
-    body = definitions.from_text(saved["function"].__code__, saved["text"]).body
-    return len(edits.running_loops(body.paths[saved["point"][1]], saved["point"]))
-
-
 def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
     """Returns the corrected code of the frame's function, or None if no correction concerns it.
 

@@ -6,8 +6,8 @@ That is the outermost loop, unless it only repeats a training, and so builds the
         model = build()
         for epoch in range(9):     # and ends here
 
-The *depth* of a line is the number of running loops around it, including those of its callers. Names decide which
-loop repeats a training. If they do not show it, the plan says that the running iteration keeps its values.
+The *depth* of a line is the number of running loops around it, including those of its callers. Names decide
+which loop repeats a training. If they do not show it, the plan says what the running iteration keeps.
 """
 
 from __future__ import annotations
@@ -24,14 +24,16 @@ from reitos.autosave.corrections import edits, places
 from reitos.autosave.position import Position
 from reitos.state.common.host import Host
 from reitos.state.frames import definitions
+from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.syntax import Body, Point
 
 TOP_LEVEL = "<module>"
 TRAINING = re.compile(r"epoch|episode|^step|^iter|round|generation", re.I)
 EPOCHS = re.compile(r"epoch|episode", re.I)
 REPETITION = re.compile(r"fold|seed|trial|^run$|runs$|experiment|repeat|repetition", re.I)
-INDEXED_ITERATORS = type(iter([])), type(iter(()))
-RANGE_ITERATOR = type(iter(range(0)))
+DISPATCHERS = {"fire.core"}  # these modules call the main function once, from a loop over the arguments
+INDEXED_ITERATORS = type(iter([0])), type(iter((0,)))
+RANGE_ITERATOR: Any = type(iter(range(0)))
 
 
 @dataclass
@@ -50,6 +52,12 @@ class SavedFrame:
     def path(self) -> tuple[ast.AST, ...]:
         return self.body.paths[self.point[1]]
 
+    def loops(self) -> list[ast.For | ast.While]:
+        """Returns the running loops, from the outermost."""
+        if self.namespace.get("__name__") in DISPATCHERS:
+            return []
+        return edits.running_loops(self.path, self.point)
+
 
 @dataclass
 class RunningLoop:
@@ -59,6 +67,13 @@ class RunningLoop:
 
     def mentions(self, words: re.Pattern[str]) -> bool:
         return any(map(words.search, edits.names_in([places.without_blocks(self.node)])))
+
+
+def frame_of(saved: SavedFunction) -> SavedFrame:
+    code = saved["function"].__code__
+    body = definitions.from_text(code, saved["text"]).body
+    return SavedFrame(code.co_name, saved["text"], body, saved["point"], saved["stack"],
+                      saved["function"].__globals__, call_stack.is_library(code))
 
 
 def frames_of(position: Position, source: str, host: Host) -> list[SavedFrame]:
@@ -75,12 +90,7 @@ def frames_of(position: Position, source: str, host: Host) -> list[SavedFrame]:
         call = getattr(frames[-1].path[-1], "value", frames[-1].path[-1])
         if isinstance(call, ast.Call) and call.args:  # if it is a magic, this is the next level's source
             source = str(getattr(call.args[-1], "value", ""))
-    for saved in position["functions"]:
-        code = saved["function"].__code__
-        body = definitions.from_text(code, saved["text"]).body
-        frames.append(SavedFrame(code.co_name, saved["text"], body, saved["point"], saved["stack"],
-                                 saved["function"].__globals__, call_stack.is_library(code)))
-    return frames
+    return frames + list(map(frame_of, position["functions"]))
 
 
 def loops_of(frames: list[SavedFrame]) -> list[RunningLoop]:
@@ -88,7 +98,7 @@ def loops_of(frames: list[SavedFrame]) -> list[RunningLoop]:
     loops = []
     for frame in frames:
         iterators = (value for value in frame.stack if hasattr(type(value), "__next__"))
-        for node in edits.running_loops(frame.path, frame.point):
+        for node in frame.loops():
             loops.append(RunningLoop(frame, node, next(iterators, None) if isinstance(node, ast.For) else None))
     return loops
 
@@ -134,4 +144,4 @@ def lines_behind(frames: list[SavedFrame]) -> Iterator[tuple[edits.Line, int]]:
             for line in regions.passed + regions.repeating:
                 if line.is_behind:
                     yield line, outer + line.loops
-        outer += len(edits.running_loops(frame.path, frame.point))
+        outer += len(frame.loops())

@@ -1,8 +1,8 @@
 """Words the drafted corrections as lines of the plan for continuing.
 
 Code that is still to run is certain. A *late* edit, to a line that the running call or iteration has passed,
-needs consent, and its note says what becomes of it. A script or batch notebook also needs consent for an edit to
-code that may have run, because its file may hold another experiment by now.
+needs consent, and its note says what becomes of it. A script or batch notebook also needs consent for an edit
+to code that may have run, because its file may hold another experiment by now.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _describe_late(depth: int, set_up: SetUpResult | None) -> str:
 def lines(plan: Plan, set_up: SetUpResult | None, doubtful: Verdict) -> list[Change]:
     """Returns one line for each edit. Those that need consent get the verdict `doubtful`."""
     found = {name: Change(Kind.CODE, name, Verdict.CERTAIN, new="edited") for name in plan.changed}
-    notes = {name: message("edit-may-have-run", what=name) for name in plan.unaccepted}
+    notes: dict[str, str] = {name: message("edit-may-have-run", what=name) for name in plan.unaccepted}
     for text, depth in plan.late.items():
         notes[text] = _describe_late(depth, set_up)
     for text in plan.constants:

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterator
 
 from reitos.autosave.checks.outputs import is_result
-from reitos.autosave.corrections import edits, running_loops
-from reitos.autosave.corrections.running_loops import SavedFrame
+from reitos.autosave.corrections import edits
+from reitos.autosave.corrections.running_loops import RunningLoop
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.autosave.setup.job import Outcome
@@ -22,12 +22,13 @@ NAME = "the set-up"  # in the plan
 
 def new_folders(control: Outcome, edited: Outcome) -> Iterator[Change]:
     """Yields a line for the folders that only the edited set-up creates, because the loop may write there."""
-    paths = sorted(path for path in edited.folders - control.folders if is_result(path) and not os.path.isdir(path))
+    paths = sorted(filter(is_result, edited.folders - control.folders))
     # One inside a folder that is new for the control too, such as a time stamp, is not the saved run's.
     fresh = tuple(path + os.sep for path in control.folders if not os.path.isdir(path))
     for path in paths:
-        if not path.startswith(fresh):
-            yield Change(Kind.SETTING, shown(path) + os.sep, Verdict.CONFIRM, note=message("set-up-makes-folder"),
+        if not path.startswith(fresh) and not os.path.isdir(path):
+            yield Change(Kind.SETTING, shown(path) + os.sep, Verdict.CONFIRM,
+                         note=message("set-up-makes-folder"),
                          apply=functools.partial(os.makedirs, path, exist_ok=True),
                          is_in_effect=functools.partial(os.path.isdir, path))
 
@@ -58,13 +59,10 @@ def unknown_inputs(control: Outcome) -> Iterator[Change]:
         yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)
 
 
-def stale_lines(frames: list[SavedFrame], depth: int, changes: list[Change]) -> Iterator[Change]:
-    """Yields a line for each assignment in which the running iteration has used a changed setting already."""
-    changed = {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)[-1:]}
-    for line, line_depth in running_loops.lines_behind(frames):
-        if line_depth <= depth or not isinstance(line.node, (ast.Assign, ast.AnnAssign)):
-            continue
-        keys = {node.value for node in ast.walk(line.node) if isinstance(node, ast.Constant)}
-        if used := changed & (edits.names_in(line.parts) | keys):
-            yield Change(Kind.CODE, edits.quote(line.node), Verdict.CONFIRM,
-                         note=message("line-has-used-old-value", name=min(used)))
+def outer_loops(loops: list[RunningLoop], changes: list[Change]) -> Iterator[Change]:
+    """Yields a line for each of these loops, which keep their items, whose header reads a changed setting."""
+    changed = {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)}
+    for loop in loops:
+        assert isinstance(loop.node, ast.For)
+        if changed & edits.names_in([loop.node.iter]):
+            yield Change(Kind.CODE, edits.quote(loop.node), Verdict.CONFIRM, note=message("loop-keeps-items"))

@@ -214,7 +214,7 @@ class FileCalls:
         }
         of_os = [self._wrap(getattr(os, name), handle) for name, handle in handlers.items()]
         of_os += map(self._wrap_listing, (os.listdir, os.scandir))
-        of_os += map(self._wrap_transfer, (os.rename, os.replace, os.link))
+        of_os += [self._wrap_transfer(getattr(os, name)) for name in ("rename", "replace", "link")]
         of_os.append(self._wrap(os.symlink, self._translating(overlay.to_create), 1, "dst"))
         of_os.append(self._wrap_getcwd(os.getcwd))
         for wrapper in of_os:

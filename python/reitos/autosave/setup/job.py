@@ -37,6 +37,7 @@ class Job:
     gpus: list[Gpu]
     outputs: list[str]  # files that the saved run has written
     reference: bytes = b""  # the savepoint's pickled outline, in case the control lacks a saved file
+    own_modules: list[str] = field(default_factory=list)  # they hide libraries of the same name
 
 
 @dataclass
@@ -56,7 +57,7 @@ class Outcome:
     readings: Readings = field(default_factory=dict)
 
     def is_usable(self) -> bool:
-        """Returns whether this control has an outline, or has failed in a way that the savepoint's makes up for."""
+        """Returns whether this control has an outline, or the savepoint's can take its place."""
         return self.failure is None or self.lacks_input
 
 

@@ -1,7 +1,7 @@
-"""Keeps the outcomes behind the plan that a kernel has just shown, so that accepting it does not run them again.
+"""Keeps the outcomes behind the plan that a kernel has just shown, for the request that accepts it.
 
-They serve once, for the same job, and only if no file that the edited set-up has read was changed since it started.
-A script's process ends with its plan, so its set-up does run again.
+They serve once, for the same job, and only if no file that the edited set-up has read was changed since it
+started. A script's process ends with its plan, so its set-up does run again.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Gives both runs of a set-up the same clocks, entropy, seeds and process ID.
 
-The control records each reading of a clock under its *site*, which is the text of the line that asks. The edited
-run gets the same readings at the same sites, so an added or removed line shifts no other. At a new site, the
-clock goes on from its last reading. Entropy is a hash of the site and a count. Other threads, forked workers and
-native code see the real sources.
+The control records each reading of a clock under its *site*, which is the text of the line that asks. The
+edited run gets the same readings at the same sites, so an added or removed line shifts no other. At a new site,
+the clock goes on from its last reading. Entropy is a hash of the site and a count. Other threads, forked
+workers and native code see the real sources.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Noise:
     def __init__(self) -> None:
         self.readings: Readings = {}
         self._is_replaying = False
-        self._owner: tuple[int, int] | None = None  # the run's process and main thread
+        self._owner = 0, 0  # the run's process and main thread
         self._offsets: dict[str, int] = {}  # of the replayed clocks from the real ones
         self._draws: collections.Counter[str] = collections.Counter()
 
@@ -103,7 +103,7 @@ class Noise:
         replace(os, "urandom", self._draw)
         NOISE.replace(random, "_urandom", os.urandom)
         shared_pid = _getpid()
-        replace(os, "getpid", lambda plain: shared_pid if plain() in (self._owner or ()) else plain())
+        replace(os, "getpid", lambda plain: shared_pid if self._owner[0] == plain() else plain())
         seed = random.Random.seed
 
         @functools.wraps(seed)

@@ -30,7 +30,7 @@ OFFLINE = Patch("subprocess.Popen, os.system, socket.sendto, trackers' logins an
 
 
 def _disable_wandb(wandb: Any) -> None:
-    """An argument of init() would override the environment."""
+    """Disables each run, because an argument of init() would override the environment."""
     if init := getattr(wandb, "init", None):  # its folder of logs can be imported too
         OFFLINE.replace(wandb, "init", lambda *args, **named: init(*args, **{**named, "mode": "disabled"}))
 
@@ -38,6 +38,11 @@ def _disable_wandb(wandb: Any) -> None:
 def _skip_logins(module: Any) -> None:
     for name in LOGINS[module.__name__]:
         OFFLINE.replace(module, name, lambda *args, **named: True)
+
+
+def _skip_repository(module: Any) -> None:
+    """Keeps Trainer from creating a repository for `push_to_hub`, which is an error in offline mode."""
+    OFFLINE.replace(module.Trainer, "init_hf_repo", lambda *args, **named: None)
 
 
 def _keep_mlflow_local(folder: str, utils: Any) -> None:
@@ -67,7 +72,7 @@ def _skip_programs(has_landlock: bool) -> None:
 
 
 def _audit(folder: str, event: str, args: tuple[Any, ...]) -> None:
-    """The workers of a loader or pool have their sockets in `folder`, and belong to this session."""
+    """Denies connections and signals, except to workers, which share `folder` and this session."""
     if event in ("socket.connect", "socket.sendto", "socket.sendmsg"):
         if args[1] is not None and not str(args[1]).startswith((folder, "\0listener-")):
             raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
@@ -83,6 +88,7 @@ def install(folder: str, has_landlock: bool) -> None:
     """Cuts this process off for good. `folder` is its temporary folder."""
     os.environ.update(VARIABLES)
     import_hooks.when_imported("wandb", _disable_wandb)
+    import_hooks.when_imported("transformers.trainer", _skip_repository)
     for module in LOGINS:
         import_hooks.when_imported(module, _skip_logins)
     import_hooks.when_imported("mlflow.tracking._tracking_service.utils",

@@ -62,7 +62,7 @@ def _environment(folder: str) -> dict[str, str]:
     first = environment.start["environ"]
     variables = {name: value for name, value in scratch_environment(folder).items() if name not in NO_GPU}
     variables |= {name: first[name] for name in NO_GPU if name in first}
-    return variables | {"PYTHONHASHSEED": _hash_seed()}
+    return variables | {"PYTHONHASHSEED": _hash_seed(), "HYDRA_FULL_ERROR": "1"}  # Hydra would hide the error
 
 
 def _wait(process: subprocess.Popen[bytes]) -> None:
@@ -90,7 +90,7 @@ def _has_exited(process: subprocess.Popen[bytes], seconds: float) -> bool:
 
 
 def run(work: Job, directory: str) -> tuple[Outcome, Outcome]:
-    """Returns the outcomes of the control and the edited side, which start in `directory`. Raises SetUpFailed."""
+    """Runs both sides in `directory`, and returns their outcomes in order. Raises SetUpFailed."""
     with tempfile.TemporaryDirectory(prefix="reitos-", ignore_cleanup_errors=True) as name:
         folder = os.path.realpath(name)
         job.write(folder, job.JOB, work)

@@ -29,7 +29,7 @@ from reitos.state.common import continue_options, mark
 from reitos.state.common.notices import Notice
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import close_all
-from reitos.state.process import environment, patches
+from reitos.state.process import environment, modules, patches
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message
 
@@ -98,21 +98,22 @@ class SetUp:
         old = running_loops.frames_of(corrections.saved_position, corrections.saved_source, host)
         new = running_loops.frames_of(corrections.position, corrections.source, host)
         outer = running_loops.outer_progress(old)
-        work = Job(Side(control, route.find(old, outer), self._saved_inputs()), Side(edited, route.find(new, outer)),
-                   environment.start["path"], pair.choose_preload(list(self._inputs.environment)),
-                   devices.describe(), self._outputs)
+        work = Job(Side(control, route.find(old, outer), self._saved_inputs()),
+                   Side(edited, route.find(new, outer)), environment.start["path"],
+                   pair.choose_preload(list(self._inputs.environment)), devices.describe(), self._outputs,
+                   own_modules=list(modules.sums()))
         saved = self._saved_scopes(new, len(outer))
         if _may_lack_input(self._inputs):
             work.reference = pickle.dumps(outline.record(saved, is_savepoint=True))
         before, after = self._run(work)
 
         changes = self._draft_settings(after, saved)
-        changes += list(effects.stale_lines(new, len(outer), changes))
+        changes += list(effects.outer_loops(running_loops.loops_of(new)[:len(outer)], changes))
         changes += effects.new_folders(before, after)
         changes += effects.new_environment(before, after)
         corrections.set_up = SetUpResult(len(outer), has_changes=bool(changes))
-        unread = [name for name in before.unread if name in after.unread and name not in corrections.saved_modules]
-        changes += effects.unread_inputs(unread)
+        unread = set(before.unread).intersection(after.unread).difference(corrections.saved_modules)
+        changes += effects.unread_inputs(sorted(unread))
         changes += effects.unknown_inputs(before)
         if self._inputs and not changes:
             changes.append(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-unchanged")))
@@ -127,8 +128,13 @@ class SetUp:
         corrections = self._corrections
         namespace = [frame.namespace for frame in frames if frame.name == TOP_LEVEL][-1]  # %run has its own
         saved = scopes.from_position(namespace, corrections.position, corrections.source, self._checkout.host)
-        if depth:
-            saved.iterator = running_loops.loops_of(frames)[depth].iterator
+        loops = running_loops.loops_of(frames)
+        for frame, described in zip(frames, saved.frames, strict=True):
+            if frame is loops[depth].frame:
+                described.outer_loops = frame.loops().index(loops[depth].node)
+                break
+            described.outer_loops = len(described.loops())
+        saved.iterator = loops[depth].iterator
         return saved
 
     def _run(self, work: Job) -> tuple[Outcome, Outcome]:
@@ -153,7 +159,7 @@ class SetUp:
         return outcomes
 
     def _draft_settings(self, edited: Outcome, saved: scopes.Scopes) -> list[Change]:
-        """Returns the changes to the savepoint's objects. Of two references, the first decides about a field."""
+        """Returns the changes to the savepoint's objects. Of two references, the first has priority."""
         changes: list[Change] = []
         for pickled in edited.differences:
             found = ChangePlan(self._plan.version, self._plan.place)

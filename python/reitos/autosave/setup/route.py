@@ -6,7 +6,6 @@ import ast
 from dataclasses import dataclass, field
 
 from reitos.autosave import call_stack
-from reitos.autosave.corrections import edits
 from reitos.autosave.corrections.running_loops import SavedFrame
 from reitos.autosave.setup.program import SetUpFailed
 from reitos.state.frames.syntax import Point, number_of
@@ -42,7 +41,7 @@ def find(frames: list[SavedFrame], outer: list[int]) -> Route:
     for frame in frames:
         if frame.name == "run_rank" and frame.namespace.get("__name__") == call_stack.AROUND_RANKS:
             raise SetUpFailed(message("set-up-in-parent"))
-        loops = edits.running_loops(frame.path, frame.point)
+        loops = frame.loops()
         if frame.is_library and not loops:
             continue
         step = Step(frame.name, frame.text, frame.point)

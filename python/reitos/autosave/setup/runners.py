@@ -94,14 +94,16 @@ class CellRunner:
         if name in SKIPPED_MAGICS:
             return None
         if name == "time" and self._follower.expects_top_level():
-            return self._run_source(line)
+            self._run_source(line)
+            return None
         return self._run_line_magic(name, line, _stack_depth + 1)
 
     def _on_cell_magic(self, name: str, line: str, cell: str) -> object:
         if name in SKIPPED_MAGICS:
             return None
         if name in ("time", "capture"):
-            return self._run_source(cell)
+            self._run_source(cell)
+            return None
         return self._run_cell_magic(name, line, cell)
 
     def _on_file(self, path: str, namespace: dict[str, Any], *_: object, **options: object) -> None:

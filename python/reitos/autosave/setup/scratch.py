@@ -1,8 +1,8 @@
 """The supervisor, which pair.py starts in a session of its own.
 
 It isolates itself, imports the large libraries, and forks first the control and then the edited side. So the
-sides share the imports and the hash seed, and only one set-up is in memory at a time. Both find the same scratch
-files under the same paths. The workers of a side are killed when it ends.
+sides share the imports and the hash seed, and only one set-up is in memory at a time. Both find the same
+scratch files under the same paths. The workers of a side are killed when it ends.
 
 A control that fails may object to the saved run's outputs, as in "the folder exists already". It then gets a
 second try without them. If the supervisor's parent dies, SIGTERM makes it kill the side and empty the folder.

@@ -1,7 +1,7 @@
 """One run of a set-up, in a process that scratch.py has forked.
 
-The process ends as soon as its Outcome is written: at the loop, at an error, or at a limit. It never unwinds from
-the loop, so the program's `finally` blocks and exit handlers do not run.
+The process ends as soon as its Outcome is written: at the loop, at an error, or at a limit. It never unwinds
+from the loop, so the program's `finally` blocks and exit handlers do not run.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from reitos.wording.messages import message, to_record
 
 LINE_WIDTH = 60
 
-VARIABLES = Patch("os.environ.__getitem__", "Only while a set-up runs again: notes the variables that it reads.")
+VARIABLES = Patch("os.environ.__getitem__", "Only while a set-up runs again: notes what it reads.")
 
 
 @dataclass
@@ -108,6 +108,8 @@ class SideRun:
 
     def _begin_process(self) -> None:
         sys.path[:] = self._around.work.path
+        for name in [name for name in sys.modules if name.partition(".")[0] in self._around.work.own_modules]:
+            del sys.modules[name]
         ambient.begin()
         self._around.noise.begin(self._control.readings if self._control else None)
 
