@@ -323,7 +323,7 @@ os.environ["KERAS_BACKEND"] = {backend!r}
 import keras, numpy
 log = []
 class Cue(keras.callbacks.Callback):
-    def on_train_batch_begin(self, batch, logs=None):
+    def on_train_batch_end(self, batch, logs=None):
         log.append(batch)
         save_if(len(log) == 9)
 class Total(keras.losses.Loss):
@@ -331,7 +331,7 @@ class Total(keras.losses.Loss):
 x = numpy.eye(24, dtype="float32")
 model = keras.Sequential([keras.layers.Dense(1, use_bias=False, kernel_initializer="zeros")])
 model.compile(keras.optimizers.SGD({rate}), Total(reduction="sum"))
-stopper = keras.callbacks.EarlyStopping({monitor})
+stopper = keras.callbacks.EarlyStopping({monitor}, patience=9)
 model.fit(x, x[:, :1], validation_data=(x, x[:, :1]), callbacks=[Cue(), stopper], verbose=0, {options})
 weights = sorted(model.get_weights()[0][:, 0].tolist())
 """

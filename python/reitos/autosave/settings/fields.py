@@ -39,7 +39,8 @@ OPAQUE = ("argparse._ActionsContainer", "argparse.Action", "torch.FileWriter",
           "lightning._LoggerConnector", "lightning._BaseProgress", "lightning._SignalConnector")
 # Generated names, caches, and state that the rules in other files look after.
 IGNORED = {kinds.LOADER: ("_iterator",),
-           "keras.KerasSaveable": ("name", "_path", "_parent_path", "_nodes", "_self_tracked_trackables"),
+           "keras.KerasSaveable": ("name", "_path", "_parent_path", "_nodes", "_self_tracked_trackables",
+                                   "_auto_config", "_batch_shape", "_build_shapes_dict"),
            "torch.Optimizer": ("step",),
            "transformers.TrainingArguments": ("logging_dir",),
            "omegaconf.Node": ("_flags_cache",),
