@@ -11,6 +11,7 @@ from lib_state import python
 from long_cells import install_cues
 from ml_sessions import ENVIRONMENT
 from setting_programs import KERAS, TORCH, TRAINERS, version_of
+from waiting import scaled
 
 WORKER = Path(__file__).with_name("setting_worker.py")
 ML_PYTHON = str(REPO / "build/venv-ml/bin/python")
@@ -54,6 +55,5 @@ def test_killed_script_continues_with_its_edit(cli, name):
     (cli.work / "train.py").write_text(version_of(text, 0))
     cli(*command, rc=-signal.SIGKILL)
     (cli.work / "train.py").write_text(version_of(text, 1))
-    shown = cli(*command, "--apply")
-    print(shown.err)
-    assert all(f"  {line} " in shown.err for line in case.lines or ())
+    shown = cli(*command, "--apply", timeout=scaled(400))  # three processes import the framework
+    assert all(f"  {line} " in shown.err for line in case.lines or ()), shown.err

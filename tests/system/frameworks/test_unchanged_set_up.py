@@ -13,6 +13,7 @@ from lightning_runs import LIGHTNING
 from long_cells import install_cues
 from matrix import FOR_KERNELS, HERE, IMPORTS, PYTHON, SETTINGS, search_path
 from trainer_runs import TRAINER
+from waiting import scaled
 
 CUES = """
 import autosave_cues
@@ -51,5 +52,6 @@ def test_plan_has_no_noise(cli, framework, run):
     script.write_text(f"witness = list('a')\n{text}")  # its line shows that the set-up has run
     cli("run", "train.py", "--resume", rc=-signal.SIGKILL)
     script.write_text(f"witness = list('b')\n{text}")
-    changes = json.loads(cli("run", "train.py", "--resume", "--dry-run", "--json").out)["changes"]
+    shown = cli("run", "train.py", "--resume", "--dry-run", "--json", timeout=scaled(400))
+    changes = json.loads(shown.out)["changes"]
     assert [change["name"] for change in changes if change["kind"] != "code"] == ["witness"], changes
