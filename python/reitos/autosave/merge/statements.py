@@ -115,7 +115,8 @@ class Statement:
         for loop in reversed(loops):
             if stored_by([loop.target]) & variables_in(found):
                 found.update((*path, ANY) for path in read_paths(loop.iter))
-        return found
+        items = stored_by(loop.target for loop in loops)
+        return {path for path in found if path[0] not in items}
 
     @functools.cached_property
     def targets(self) -> set[Path]:

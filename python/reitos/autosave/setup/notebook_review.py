@@ -15,7 +15,7 @@ from reitos.autosave.inputs.changed import ChangedInputs
 from reitos.autosave.merge import values
 from reitos.autosave.merge.history import Version
 from reitos.autosave.merge.intentions import parse_path
-from reitos.autosave.merge.loop_code import LoopCode
+from reitos.autosave.merge.loop_code import LoopCode, find_scratch
 from reitos.autosave.merge.outcome import Kept, Outcome, label, variable_in
 from reitos.autosave.merge.statements import ANY, Path, Statement, overlap, variables_in
 from reitos.autosave.setup import notebook_history, notebook_inputs, notebook_program
@@ -155,6 +155,8 @@ class Review:
 
     def complete(self, outcome: Outcome, entry: Entry) -> bool:
         """Takes the outcome of the merge, and the `entry` in the corrected code. Returns `must_run`."""
+        later: list[Any] = [statement.node for _, statement in self.edits.new]
+        scratch = find_scratch(later)
         direct = self.effect.changed - self.effect.derived
         for change in outcome.kept:
             path = path_of_change(change)
@@ -165,7 +167,8 @@ class Review:
             if is_known and name in self.edits.by_set_up and not change.is_on_savepoint:
                 continue
             is_other_kind = not values.is_same_kind(change.old, change.new)
-            is_reused_name = is_other_kind and change.path == name and name not in self.used
+            is_reused_name = change.path == name and name not in self.used
+            is_reused_name &= is_other_kind or name in scratch
             if not is_reused_name and not self.edits.add_kept(change) and change.new is not ABSENT:
                 self.unexpressed.append(change)
         self._trace()
