@@ -38,7 +38,7 @@ def continue_with(nb, source, status="ok", option="", **metadata):
                "user_expressions": {}, "allow_stdin": False}
     request = nb.c.request("execute_request", content, metadata={"reitos_source": source, **metadata})
     result = Result(nb.c.collect(request, 120))
-    assert result.status == status, [message["content"] for message in result.messages]
+    assert result.status == status, result.reply.get("evalue")
     return result
 
 
@@ -85,7 +85,8 @@ def test_result_is_that_of_the_corrected_program(nb, name, place, kill):
     elif place == "module":
         nb.run("parts")  # the restore has imported it
         module.write_text(header + corrected(definitions))
-    shown = nb.shown(continue_with(nb, corrected(cell)))
+    option = "--apply" if name == "methods" else ""  # it also edits a constant of its class
+    shown = nb.shown(continue_with(nb, corrected(cell), option=option))
     assert nb.value("done") == expected
     assert "With your changes to " in shown and "no effect" not in shown
 
@@ -217,7 +218,7 @@ def test_module_constant_and_state(nb):
     nb.run("from parts import step\nimport parts")
     nb.run("for i in range(8):\n    done.append(step(i)); save_if(i == 2)", "error")
     module.write_text(module.read_text().replace("SIZE = 0", "SIZE = 1"))
-    nb.run("%reitos continue")
+    nb.run("%reitos continue --apply")
     assert nb.value("done[-1], parts.seen") == repr((14.0, list(range(8))))
 
 
@@ -227,12 +228,12 @@ def test_module_edits_survive_a_second_failure_and_a_new_import(nb):
     module.write_text(text.replace("i < 6", "i < 6 or SIZE") + "    done.append(SIZE + 1 / 0)")
     nb.run("import parts\nparts.train(done)", "error")
     module.write_text(module.read_text().replace("SIZE = 0", "SIZE = 1"))
-    assert nb.run("%reitos continue", "error").reply["ename"] == "ZeroDivisionError"
+    assert nb.run("%reitos continue --apply", "error").reply["ename"] == "ZeroDivisionError"
     module.write_text(module.read_text().replace("1 / 0", "10 / 0"))
-    assert nb.run("%reitos continue", "error").reply["ename"] == "ZeroDivisionError"
+    assert nb.run("%reitos continue --apply", "error").reply["ename"] == "ZeroDivisionError"
     module.write_text("# Corrected\n" + module.read_text().replace("10 / 0", "10"))
     nb.run("import importlib; _ = importlib.reload(parts)")
-    nb.run("%reitos continue")
+    nb.run("%reitos continue --apply")
     assert nb.value("done") == repr([*range(8), 11])
 
 
@@ -394,7 +395,7 @@ def test_copies_of_a_module_constant_follow_it(nb):
     nb.run("from conf import *\nimport parts\nSIZE = 5")
     nb.run(CELL.replace("i * rate", "(RATE, parts.rate(), SIZE)"), "error")
     (nb.folder / "conf.py").write_text("RATE = 22\nSIZE = 22\n")
-    nb.run("%reitos continue", "error")
+    nb.run("%reitos continue --apply", "error")
     assert nb.value("done[2], done[3]") == "((1, 1, 5), (22, 22, 5))"
 
 

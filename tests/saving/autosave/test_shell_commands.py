@@ -198,7 +198,7 @@ def test_edited_script_is_refused_before_the_next_line_runs(nb):
 @pytest.mark.extended
 def test_edited_command_is_reported(nb):
     nb.crash_in("!python train.py a hold")
-    continued = nb.run("%reitos continue\n!python train.py z hold")
+    continued = nb.run("%reitos continue --apply\n!python train.py z hold")
     assert "These edits have no effect" in nb.shown(continued) and nb.rows() == steps("a")
 
 

@@ -4,7 +4,7 @@ Once the savepoint is loaded, resume() compares its code with the present one: t
 classes, and the user's modules. It moves each saved frame into the new code, and drafts the changes to existing
 functions and classes. If anything does not fit, it raises NotResumable, and no object has changed; only edited
 imports and definitions may have run. If `needs_setup` is set, the caller runs the set-up again. draft() then
-adds the corrections to the plan for continuing, which applies them.
+adds the corrections to the plan for continuing, and finish() applies them.
 
 For example, a user edits `evaluate()` after it has raised an error in the third epoch. The loop continues from
 its savepoint, and its next call runs the new `evaluate()`.
@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import dataclasses
 import enum
 import gc
 import inspect
@@ -386,20 +385,19 @@ class Corrections:
         if futile and self._policy is Policy.ALL and self.set_up is None:
             plan.notes.append(message("how-to-change-value"))
         for line in lines:
-            if line.name in plan.changed and line.name not in plan.late:
-                line = dataclasses.replace(line, apply=plan.apply, is_in_effect=self._has_new_code)
             changes.add(line)
 
-    def _has_new_code(self) -> bool:
-        return not any(differs(function.__code__, code) for function, code in self._plan.new_code.items())
-
     def finish(self) -> list[str]:
-        """Returns notices, once the plan for continuing was applied. Raises NotResumable.
+        """Applies the corrections, reads them back, and returns notices. Raises NotResumable.
 
-        It also makes the changes that had no line in that plan, such as new line numbers.
+        Call it after the plan for continuing was applied. The set-up's copies of defaults and class attributes
+        then give way to those of the corrected code.
         """
         plan = self._plan
         plan.apply()
+        absent = [code.co_name for function, code in plan.new_code.items() if differs(function.__code__, code)]
+        if absent:
+            raise NotResumable(message("change-not-in-effect", names=abridged(absent)))
         for name, text in plan.unbound.items():
             running = running_loops.frames_of(self.position, self.source, self._host)
             scopes = [frame.namespace for frame in running]

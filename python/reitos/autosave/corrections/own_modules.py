@@ -41,9 +41,20 @@ def may_change_set_up(path: str, saved: bytes, is_in_set_up: Callable[[str], boo
     old = Unit.parse(saved, path, where)
     with open(path, "rb") as file:
         new = Unit.parse(file.read(), path, where)
-    if edits.outline(old.tree) != edits.outline(new.tree):
+    defined = {node.name for node in new.tree.body if isinstance(node, edits.Definition)}
+    statements = [node for node in new.tree.body if not isinstance(node, edits.Definition)]
+    calls_own_code = not defined.isdisjoint(edits.names_in(statements))  # during its import
+
+    def may_run(name: str) -> bool:
+        return calls_own_code or is_in_set_up(name)
+
+    def outlines(unit: Unit) -> list[str]:
+        return [edits.outline(node) for node in unit.tree.body
+                if not isinstance(node, edits.FUNCTIONS) or may_run(node.name)]
+
+    if outlines(old) != outlines(new):
         return True
-    return any(is_in_set_up(name[-1]) for name, _ in Revision({}, old.source, new.source).edited_functions())
+    return any(may_run(name[-1]) for name, _ in Revision({}, old.source, new.source).edited_functions())
 
 
 def revert(plan: Plan, name: str, saved: bytes) -> None:

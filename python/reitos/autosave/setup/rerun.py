@@ -120,8 +120,11 @@ class SetUp:
         self._add(changes)
 
     def _saved_inputs(self) -> ChangedInputs:
-        """Returns the changed inputs, with the old text of each edited module."""
+        """Returns the changed inputs, with the old text of each edited module, and of a script under %run."""
         texts = {path: text for path, text in self._corrections.saved_modules.items() if text is not None}
+        for level in self._corrections.saved_position["top_levels"]:
+            if "script" in level and "text" in level["script"]:
+                texts[level["script"]["path"]] = level["script"]["text"].encode()
         return replace(self._inputs, files={**self._inputs.files, **texts})
 
     def _saved_scopes(self, frames: list[SavedFrame], depth: int) -> scopes.Scopes:
