@@ -76,6 +76,7 @@ def test_dry_run_leaves_variables_files_and_the_offer(nb):
     assert nb.value("os.environ.get('REITOS_CONTINUE')") == "None"
 
 
+@pytest.mark.extended
 def test_failure_after_applying_leaves_shared_objects_as_they_were(nb):
     nb.run(SETUP)
     nb.run("options = types.SimpleNamespace(size=int(open('size.ini').read()))")
@@ -107,6 +108,7 @@ def test_automatic_continuing_applies_nothing_even_if_the_environment_accepts(nb
     assert AS_SAVED in nb.run(LOOP.replace("step == 1)", "step == 1); kill_if(step == 3)")).text
 
 
+@pytest.mark.extended
 def test_crash_after_applying_continues_automatically_with_the_change(nb):
     nb.run(SETUP, cell_id="setup")
     nb.run(LOOP.replace("step == 1)", "step == 1); kill_if(step == 3)"), "error", cell_id="loop")
@@ -135,7 +137,7 @@ def test_offer_of_run_all_outlasts_the_savepoints_and_files_of_the_new_start(nb,
 
 
 @pytest.mark.parametrize("program", [
-    ["train.py"], ["--", "bash", "job.sh"],
+    pytest.param(["train.py"], marks=pytest.mark.extended), ["--", "bash", "job.sh"],
     pytest.param(["--", str(PYTHON), "-m", "train"], marks=pytest.mark.extended)],
     ids=["script", "shell", "module"])
 def test_dry_run_of_a_program_runs_none_of_it(machine, program):

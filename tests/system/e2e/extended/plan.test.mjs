@@ -34,7 +34,7 @@ function startWithTorch(context) {
   const argv = [join(repo, 'build/venv-ml/bin/python'), '-m', 'ipykernel_launcher', '-f', '{connection_file}'];
   mkdirSync(folder, { recursive: true });
   writeFileSync(join(folder, 'kernel.json'), JSON.stringify({ argv, display_name: 'PyTorch', language: 'python' }));
-  daemon.env = { OMP_NUM_THREADS: '1' };
+  daemon.env = { JUPYTER_PATH: join(daemon.home, 'jupyter'), OMP_NUM_THREADS: '1' };
   return daemon.start('--preload', '');
 }
 
