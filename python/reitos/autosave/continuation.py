@@ -1,7 +1,7 @@
 """Loads a savepoint, for its cell to continue or for the user to look at, and keeps the later changes.
 
-To continue, load() makes a plan, asks for consent and applies the plan (docs/internals/plan.md). If any of these
-steps raises an exception, as a stop and a dry run do, the variables from before the load are put back.
+To continue, load() makes a plan, asks for consent and applies the plan (docs/internals/plan.md). If any of
+these steps raises an exception, as a stop and a dry run do, the variables from before the load are put back.
 """
 
 from __future__ import annotations
@@ -335,14 +335,14 @@ class _Attempt:
         running = self._running
         saver = self._checkout.saver
         cell.applied_changes = list(dict.fromkeys([*self._corrections.applied, *self.later.applied]))
-        applied = report.describe_applied(self._plan, reported=self.later.applied)
-        self._notes[:0] = self._code_notes + self.later.notes + applied
+        self._notes[:0] = self._code_notes + self.later.notes
         if isinstance(cell.resumption, Resumption):
             is_edited = cell.source != self._autosave.source
             self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
         if self._downtime.has_moved:
             saver.state.note_code(None)  # the cell's code does not show these changes
         saver.coalescer.note_continued(running.get("includes", []))
+        self._notes += report.describe_applied(self._plan, self.later.applied)  # last, so it hides no warning
         output.begin(self._autosave, running.get("transcript"), self._notes)
         work: dict[str, float] | None = running.get("work")
         cell.execution.resume_clocks(work, running.get("written"))

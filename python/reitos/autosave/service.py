@@ -349,7 +349,7 @@ class Autosaver:
         self._armed, self._command, self._is_in_other_cell = autosave, request, False
 
     def make_preview(self, autosave: Autosave, request: Command) -> Preview:
-        """Returns the plan for continuing with `request.source`, and changes nothing. No cell may be running."""
+        """Returns the plan for continuing with `request.source`, and changes nothing. Call it between cells."""
         global _active
         assert request.dry_run and request.source is not None and _active is None
         own_source = self._cells.source

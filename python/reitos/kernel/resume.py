@@ -37,7 +37,7 @@ def resume(version, autosave=0, earlier_cells=()):
 
 
 def preview(version, autosave, earlier_cells, source):
-    """Prints the plan with which the cell `source` would continue after resume(). The kernel then only exits."""
+    """Prints the plan with which the cell `source` would continue after resume(). Saving then stays off."""
     keeper = kernel.keeper
     with contextlib.redirect_stdout(sys.stderr):  # imports may print
         resume(version, autosave, earlier_cells)

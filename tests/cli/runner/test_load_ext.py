@@ -178,6 +178,7 @@ def test_a_loop_that_has_failed_continues_after_a_restart(machine):
     kernel.kill()
     kernel = machine.start()
     kernel.run(LOAD)
+    assert '"outcome": "continues"' in kernel.run("%reitos continue --dry-run --json")
     assert "step 3" in kernel.run("%reitos continue")
     assert kernel.run(CHECK) == "True True"
 
