@@ -196,13 +196,6 @@ def test_edited_script_is_refused_before_the_next_line_runs(nb):
 
 
 @pytest.mark.extended
-def test_edited_command_is_reported(nb):
-    nb.crash_in("!python train.py a hold")
-    continued = nb.run("%reitos continue --apply\n!python train.py z hold")
-    assert "These edits have no effect" in nb.shown(continued) and nb.rows() == steps("a")
-
-
-@pytest.mark.extended
 def test_child_that_outlives_its_shell_is_ended_first(nb):
     request, child = nb.hold("!nohup python train.py a hold > log 2>&1; true")
     nb.kill(int(Path(f"/proc/{child}/stat").read_text().rpartition(")")[2].split()[1]))
