@@ -100,7 +100,7 @@ def test_comments_and_later_lines_change_freely(cli):
 def test_an_edit_to_code_that_has_run_needs_an_option(cli, word, total):
     resume(cli, SETUP, KILLED, rc=1)
     edited = KILLED.replace("+= i", "+= 2 * i")
-    refusal = resume(cli, SETUP, edited, "total", rc=1, options=["--allow-errors"])
+    refusal = resume(cli, SETUP, edited, "total", rc=2, options=["--allow-errors"])
     assert "--apply" in refusal
     resume(cli, SETUP, edited, word=word)
     assert printed(cli, 1)[-2:] == ["total", total] and "UsageError:" not in printed(cli, 1)

@@ -213,7 +213,7 @@ class FileCalls:
             "open": self._open_descriptor,
         }
         of_os = [self._wrap(getattr(os, name), handle) for name, handle in handlers.items()]
-        of_os += map(self._wrap_listing, (os.listdir, os.scandir))
+        of_os += self._wrap_listing(os.listdir), self._wrap_listing(os.scandir)
         of_os += [self._wrap_transfer(getattr(os, name)) for name in ("rename", "replace", "link")]
         of_os.append(self._wrap(os.symlink, self._translating(overlay.to_create), 1, "dst"))
         of_os.append(self._wrap_getcwd(os.getcwd))
