@@ -40,7 +40,7 @@ OPAQUE = ("argparse._ActionsContainer", "argparse.Action", "torch.FileWriter",
 # Generated names, caches, and state that the rules in other files look after.
 IGNORED = {kinds.LOADER: ("_iterator",),
            "keras.KerasSaveable": ("name", "_path", "_parent_path", "_nodes", "_self_tracked_trackables",
-                                   "_auto_config", "_batch_shape", "_build_shapes_dict"),
+                                   "_auto_config", "_batch_shape", "_build_shapes_dict", "output_names"),
            "torch.Optimizer": ("step",),
            "transformers.TrainingArguments": ("logging_dir",),
            "omegaconf.Node": ("_flags_cache",),

@@ -46,8 +46,11 @@ def _set_rate(edit: Edit, fit: Frame, write: Write) -> None:
     if old and float(present) != old:
         write.value = float(present) * new / old
         write.notes.append(message("setting-rate-scaled", rate=f"{write.value:.3g}"))
-    if held:
-        edit.put(held, index, held[index] * 0 + write.value)
+    if held and not model._jax_state_synced:
+        rate = held[index] * 0 + write.value  # has the same type and device
+        edit.put(held, index, rate)
+        if state := fit.read().get("state"):  # the next step reads this; the model has only a copy
+            edit.put(state[2], index, rate)
 
 
 def _compile_again(model: Any) -> None:
