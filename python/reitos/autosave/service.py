@@ -477,6 +477,10 @@ class Autosaver:
             raise UsageError(message("continue-needs-own-cell", count=found.count,
                                      command=f"{found.command} {command.DRY_RUN}"))
         print(self.preview.format(messages.CELL, request.as_json))
+        has_loaded = found is not None and not found.obstacle
+        if has_loaded and self._changes.whole and not self._saver.off:
+            # The load has dropped what later saves compare with, and a lone command is not saved.
+            self._saver.savepoint(0)
 
     def _report_no_savepoint(self) -> None:
         """An error stops the queued cells, which may need the work of a cell that was lost."""

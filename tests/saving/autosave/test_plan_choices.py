@@ -62,6 +62,8 @@ def test_dry_run_leaves_variables_files_and_the_offer(nb):
     nb.run(SETUP, cell_id="setup")
     nb.run(LOOP + "random.random()", "error", cell_id="loop")
     assert dry_run(nb)["changes"] == []
+    nb.calm()
+    assert dry_run(nb)["changes"] == []
     nb.run(SETUP.replace("64", "32"), cell_id="setup")
     nb.run("random.random()")
     state = "id(loader), loader, step, hash(random.getstate()[1])"
