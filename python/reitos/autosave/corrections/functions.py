@@ -78,7 +78,7 @@ def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revi
     node = revision.new.node_of(code)
     around = revision.new.around(node) if node else []
     if node and revision.new.tree:
-        outer = [each for each in around if isinstance(each, ast.FunctionDef)]
+        outer: list[ast.AST] = [each for each in around if isinstance(each, ast.FunctionDef)]
         for scope in outer or [revision.new.tree]:
             default_scope.require_same_values(expression, node, scope)
     variables = dict(revision.class_variables)
