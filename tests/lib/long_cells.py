@@ -81,7 +81,8 @@ class LongCellNotebook(Notebook):
         """Checks that continuing would stop. Returns the code of each line's note that is a reason, by name."""
         plan = json.loads(self.text(f"%reitos continue {version} --dry-run --json").splitlines()[-1])
         assert plan["outcome"] in ("needs-consent", "refused"), plan
-        return {line["name"]: line["note"].get("code") for line in plan["changes"] if line["verdict"] != "certain"}
+        return {line["name"]: line["note"].get("code") for line in plan["changes"]
+                if line["verdict"] != "certain"}
 
     def autosaves(self):
         """The last ones of unfinished runs."""

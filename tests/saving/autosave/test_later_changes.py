@@ -165,7 +165,8 @@ def test_a_rerun_may_change_but_not_replace_what_was_trained(nb):
 @both_endings
 def test_later_aliases_follow_the_run(nb, ending):
     nb.run("import numpy\nhistory, weights = {'loss': [], 'batch': [-1]}, numpy.zeros((2, 2))")
-    nb.stop("for i in range(9):\n    history['loss'].append(i); history['batch'] = [i]; weights += 1; END", ending)
+    nb.stop("for i in range(9):\n    history['loss'].append(i); history['batch'] = [i]; weights += 1; END",
+            ending)
     nb.run("losses, row, failed = history['loss'], weights[1], history['batch']")
     failed = nb.value("failed")
     nb.go_on()
@@ -350,7 +351,7 @@ pick, scale = plus, lambda x: x
             "    done.append((model.step(), cached(), Config.offset, pick(0), scale(1), size)); END")
     nb.run(setup.replace("return 1", "return 2") + "model, other = Model(), Model()")
     nb.run("Config.offset = 2; pick = minus; scale = lambda x: 2 * x; size = 2")
-    assert nb.accept() == {"model": "built-again"}
+    nb.accept("built-again")
     assert nb.value("done") == str([(1, 1, 0, 1, 1, 1)] * 4 + [(2, 2, 2, -1, 2, 2)] * 5)
     assert nb.value("model.steps, type(model) is type(other) is Model, plus(0)") == "(9, True, 1)"
 

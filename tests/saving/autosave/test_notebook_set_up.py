@@ -171,7 +171,8 @@ def test_a_corrected_file_applies_without_running_its_cell(nb):
 
 @extended
 def test_corrected_data_reaches_its_slices_and_copies(nb):
-    nb.fail(report="import numpy\nx = numpy.arange(-1.0, 3) * 100\nx_train, x_test = x[:2], x[2:]\nhalf = x / 2",
+    nb.fail(report="import numpy\nx = numpy.arange(-1.0, 3) * 100\nx_train, x_test = x[:2], x[2:]\n"
+                   "half = x / 2",
             train=CELLS["train"].replace("= label", "= x_train.tolist(), half.tolist()"))
     nb.edit("report", " * 100", "")
     nb.run_cells("report")
