@@ -5,7 +5,7 @@ from __future__ import annotations
 from reitos.autosave.merge import values
 from reitos.autosave.merge.doubts import shown
 from reitos.autosave.merge.outcome import Kept, Outcome, variable_in
-from reitos.autosave.merge.statements import variables_in
+from reitos.autosave.merge.statements import ANY, path_of, variables_in
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.setup import notebook_inputs
 from reitos.autosave.setup.notebook_review import Review, path_of_change
@@ -18,6 +18,9 @@ def _find_earlier_use(review: Review, change: Kept) -> str:
     """Returns a statement that has used the old value, and that no run of the set-up gives the new one."""
     path = path_of_change(change)
     entry = review.entry
+    for header in entry.headers:  # `table.iterrows()` copies its rows only after the set-up has ended
+        if path[-1] == ANY and any(path_of(call.func)[:-1] == path[:-1] for call in header.statement.calls):
+            return header.statement.text
     users = [each for each in entry.nested if review.flow.sees(each, {path})]
     users += (each.statement for each in entry.headers if review.flow.has_used(each, {path}))
     if any(change is each for each in review.unexpressed):
