@@ -124,6 +124,7 @@ class Review:
         if self.must_run:
             held |= {path[0] for path in self.effect.derived if path[0] in by_set_up}
             held |= {name for name in assigned if self._was_rebuilt(name, present)}
+        held.difference_update(*(each.binds for each in self.edits.in_copies if each.is_code))
         return {name for name in held if not values.is_code(present.get(name))}
 
     def _is_only_repeated(self, name: str) -> bool:
