@@ -27,6 +27,7 @@ extension_files = files(
   '../reitos_state/buffer_stream.c', '../reitos_state/device_buffer.c', '../reitos_state/enc_buffers.c',
   '../reitos_state/frame_writer.c', '../reitos_state/sender.c', '../reitos_state/sender_clone.c',
   '../reitos_state/staging.c', '../reitos_state/parallel_copy.c', '../reitos_state/memory_sample.c',
+  '../reitos_state/detached.c',
   '../reitos_state/memory_use.c',
   '../reitos_state/call_entries.c', '../reitos_state/call_recorder.c',
   '../reitos_state/arrow_read.c', '../reitos_state/arrow_write.c',

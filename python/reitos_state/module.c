@@ -10,6 +10,7 @@
 #include "call_recorder.h"
 #include "data_walk.h"
 #include "dec.h"
+#include "detached.h"
 #include "device_buffer.h"
 #include "effects.h"
 #include "frames.h"
@@ -696,7 +697,7 @@ PyMODINIT_FUNC PyInit__state(void)
     static int (*const parts[])(PyObject *) = {
         watch_setup,         identity_register,     frames_register,        span_register,
         references_register, call_entries_register, call_recorder_register, sender_register,
-        watchdog_register,   data_walk_register,    namespace_register,
+        watchdog_register,   data_walk_register,    namespace_register,     detached_register,
     };
     PyObject *module = mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
     for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)

@@ -14,6 +14,7 @@ from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.obstacles import Inexact
 from reitos.autosave.transcript import Transcript
+from reitos.autosave.verdict import FAILED, Verdict, advise
 from reitos.state.common import native_files
 from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
@@ -102,6 +103,9 @@ class Execution:
         self.has_progressed = False  # this run has taken a savepoint that it can continue from
         self.obstacle: str | None = None  # why there is no later one
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
+        self.verdict: Verdict | None = None  # see protection.py
+        self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints
+        self.writable_files: list[str] = []  # that are open in its last exact savepoint
         self.timeline = Timeline()
         self.work = WorkClock()
         self.unsaved = unsaved_time.UnsavedTime(files.unobserved)
@@ -121,7 +125,30 @@ class Execution:
             self.obstacle = obstacle
             self._on_change()
 
+    @property
+    def has_status(self) -> bool:
+        """Whether a savepoint has been due, so that describe() has something to say."""
+        return bool(self.where or self.obstacle or self.verdict)
+
+    @property
+    def failure(self) -> str | None:
+        """Why its savepoints are not offered, if one has failed to load or to continue."""
+        verdict = self.verdict
+        return verdict.why if verdict and verdict.state == FAILED else None
+
     def describe(self) -> str:
+        """Returns whether and where the cell could continue, with its verdict."""
+        verdict = self.verdict
+        if verdict is None:
+            return self._describe_savepoints()
+        if self.failure or not (self.where or self.inexact):
+            text = f"Cell [{self.count}] cannot continue after a crash because {verdict.why}."
+            return f"{text} {advise(verdict.why)}"
+        if verdict.why in (self.obstacle, self.inexact):
+            return f"{self._describe_savepoints()} {advise(verdict.why)}"
+        return f"{self._describe_savepoints()} {verdict.describe()}"
+
+    def _describe_savepoints(self) -> str:
         if self.inexact:
             text = f"Cell [{self.count}] needs `%reitos continue --inexact` because {self.inexact}."
             return text + f" Its last exact savepoint is from {self.time}, {self.where}." * bool(self.where)
@@ -220,6 +247,7 @@ class Execution:
         self.where, self.time = where, time.strftime("%H:%M")
         self.last_name = second if self.last_name == first else first
         self.has_progressed = True
+        self.writable_files = list(open_files.saved or ())
         self._on_change()  # the process may exit at this savepoint
         return {self.last_name: True, snapshot: False}
 
@@ -251,6 +279,8 @@ class AutosaveRecord(Savepoint):
             details["run"] = self._execution.describe_run()
         if isinstance(obstacle, Inexact):
             details["inexact"] = True
+        if verdict := self._execution.loaded:
+            details["protection"] = verdict.to_record()
         if self._execution.in_gpu_job:
             details["gpu_job"] = True
         return {**super().record(notes), "autosave": details}

@@ -13,6 +13,7 @@ autosave_files = files(
   'file_guard.py',
   'interrupts.py',
   'going_back.py',
+  'library_callers.py',
   'lightning_display.py',
   'long_interval.py',
   'module_texts.py',
@@ -23,6 +24,7 @@ autosave_files = files(
   'pending_graphs.py',
   'position.py',
   'progress.py',
+  'protection.py',
   'redirection.py',
   'rewrites.py',
   'run_magic.py',
@@ -32,6 +34,7 @@ autosave_files = files(
   'service.py',
   'spared_work.py',
   'transcript.py',
+  'verdict.py',
   'watcher.py',
 )
 foreach f : autosave_files
@@ -46,5 +49,6 @@ subdir('inputs')
 subdir('legacy')
 subdir('merge')
 subdir('planning')
+subdir('rehearsal')
 subdir('settings')
 subdir('setup')

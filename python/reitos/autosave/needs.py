@@ -7,6 +7,7 @@ read. It runs only if the savepoint lacks something, or has something inexact. W
 | A variable that is not saved, or a part that became a placeholder | certain                        |
 | A resource that only a library's object holds, such as its thread | Inexact: it may never be used |
 | Lost library state that the user's code calls on                  | certain                        |
+| Lost library state that another library's reached code calls on   | certain                        |
 | Lost library state of a package that is only reached              | Inexact                        |
 | An object that is restored inexactly                              | Inexact                        |
 """
@@ -18,7 +19,7 @@ import functools
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 
-from reitos.autosave import obstacles
+from reitos.autosave import library_callers, obstacles
 from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.obstacles import LOOPS, Inexact
 from reitos.autosave.position import Position
@@ -139,6 +140,11 @@ class Needs:
         held = attributes.instance_dict(gap.holder)
         return any(value is gap.trail[-1] and name in self._reached.attributes for name, value in held.items())
 
+    def _is_used_by_library(self, path: str) -> bool:
+        """Returns whether a running function, or a method of a reached object, calls on this library state."""
+        running = [(level.frame.f_code, level.frame.f_globals) for level in self._levels]
+        return library_callers.is_used(path, [*running, *library_callers.methods_of(self._reached.classes)])
+
     def find_obstacle(self, missing: Mapping[str, str]) -> str | None:
         """Called once the state is encoded. `missing`: the variables that it lacks, and why."""
         position, levels, found = self._position, self._levels, self._found
@@ -151,13 +157,20 @@ class Needs:
             if self._is_certain(gap):
                 return text
             doubts.append(message("part-unsaved", why=text))
-        for name, why in missing.items():
-            package = library_state.path_in(name).partition(".")[0]
-            if name.startswith(library_state.STATE) and package in self._reached.packages:
-                doubts.append(obstacles.describe_unsaved(name, why, position, levels, None))
-        if not levels:  # between statements, these only cause a notice
+        if not levels:  # between statements, the rest only causes a notice
             return None
-        if doubts and continue_options.INEXACT not in continue_options.chosen():
+        if continue_options.INEXACT in continue_options.chosen():
+            return self.find_inexact()
+        for name, why in missing.items():
+            if not name.startswith(library_state.STATE):
+                continue
+            path = library_state.path_in(name)
+            text = obstacles.describe_unsaved(name, why, position, levels, None)
+            if self._is_used_by_library(path):
+                return text
+            if path.partition(".")[0] in self._reached.packages:
+                doubts.append(text)
+        if doubts:
             return Inexact(doubts[0])
         return self.find_inexact()
 

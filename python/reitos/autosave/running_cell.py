@@ -17,7 +17,7 @@ When something fails:
 
 - If the position cannot be captured, the obstacle is recorded, and the cell takes a snapshot if one is due. The
   site is not tried again before the next snapshot is due.
-- If obstacles leave a notebook's cell without a savepoint for too long, it shows one notice.
+- If the cell lacks a savepoint for too long, or a savepoint does not load, protection.py warns the user.
 - An error in our own code is logged and becomes an obstacle. It never fails the cell.
 """
 
@@ -35,16 +35,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from reitos import _state
-from reitos.autosave import (
-    NotResumable,
-    call_stack,
-    displays,
-    lightning_display,
-    obstacles,
-    position,
-    progress,
-    run_magic,
-)
+from reitos.autosave import NotResumable, call_stack, displays, lightning_display, position, progress, run_magic
 from reitos.autosave.before_pause import PauseDelay
 from reitos.autosave.boundaries import Boundaries, site_of
 from reitos.autosave.call_stack import Level
@@ -59,6 +50,7 @@ from reitos.autosave.obstacle_log import ObstacleLog
 from reitos.autosave.pause import Pause
 from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
+from reitos.autosave.protection import Protection
 from reitos.autosave.schedule import Schedule
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
@@ -85,8 +77,6 @@ VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects 
 PENDING_GRAPH = message("backward-pending")
 LIBRARY_PATIENCE_S = 0.25  # see Boundaries.watch()
 EARLY_PATIENCE_S = 0.1  # the same, while another cell waits for the GPU
-OVERDUE_INTERVALS = 2  # without a savepoint to continue from, after which a notice gives the obstacle
-OVERDUE_MIN_S = 4  # with a short interval, most obstacles have passed by then
 SEARCH_SHARE = 0.0005  # of the interval: the time that each poll may spend on boundaries with pending graphs
 
 
@@ -153,9 +143,6 @@ class RunningCell:
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
         self._obstacles = ObstacleLog()
-        self._warns_at = time.monotonic() + max(OVERDUE_INTERVALS * interval, OVERDUE_MIN_S)
-        if host.is_script:  # a script reports its obstacles itself
-            self._warns_at = math.inf
 
         # Other processes.
         self.ranks: Ranks | None = None
@@ -168,11 +155,13 @@ class RunningCell:
         self.capturing: Event[[]] = Event()  # the cell is at a boundary; a subscriber may raise NotResumable
         self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
         self.saving = False  # a stop of the process waits while this is true
+        self.is_held_up_by_store = False  # at the last boundary, an earlier save was still being written
         self._is_busy = False  # _guarded() is running
         self._is_polled = False  # a call of _on_poll() is waiting for the main thread
         self._is_closed = False
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
+        self.protection = Protection(self, queue, saver)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
@@ -242,6 +231,7 @@ class RunningCell:
         self.resumption = None
         self.pause_delay.withdraw()
         self._rewrites.close()
+        self.protection.close()
         self._boundaries.stop()
         self.interrupts.stop()
         self.pause.close()
@@ -266,6 +256,22 @@ class RunningCell:
         """Why the last attempt gave no resumable savepoint."""
         return self.execution.obstacle or self._obstacles.reported
 
+    @property
+    def command_obstacle(self) -> str | None:
+        """Why the cell has no savepoint in the command that it waits for, if so. For any thread."""
+        return self._child_obstacle
+
+    @property
+    def loop_obstacle(self) -> str | None:
+        """The obstacle of the outermost loop that has one. For any thread."""
+        outermost = self._obstacles.outermost
+        return outermost.text if outermost else None
+
+    @property
+    def is_engaged(self) -> bool:
+        """Whether the main thread is taking a savepoint, or has to take its last one."""
+        return self._is_busy or self.saving or self.schedule.urgent
+
     def _guarded(self, action: Callable[[], object]) -> None:
         """Runs action(), and turns its errors into obstacles. Does nothing if nested, or after close()."""
         if self._is_busy or self._is_closed:
@@ -281,6 +287,7 @@ class RunningCell:
             self._decline(message("position-unreadable", why=text_of(error)))
         finally:
             self._is_busy = False
+        self.protection.on_attempt()
 
     def _decline(self, obstacle: str) -> None:
         """Records why an attempt gave no resumable savepoint."""
@@ -292,38 +299,10 @@ class RunningCell:
         self._obstacles.note_in_loop(obstacle, levels)
         self.execution.decline(self._obstacles.reported)
 
-    def _lasting_obstacle(self) -> str | None:
-        """Returns the obstacle that deserves a notice, or None. For any thread."""
-        if self.execution.where:
-            return None  # the cell has a savepoint
-        if outermost := self._obstacles.outermost:
-            return outermost.text
-        obstacle = self.execution.obstacle
-        if obstacle is not None and code_of(obstacle) in call_stack.NOT_AT_BOUNDARY_CODES:
-            return None  # the cell is merely busy outside any loop
-        return obstacle
-
-    def _warn_if_overdue(self) -> None:
-        """Asks the main thread, once, to explain why the cell still has no savepoint. For any thread."""
-        if self._is_busy or time.monotonic() < self._warns_at:
-            return
-        if not self._lasting_obstacle():
-            return
-        if _state.call_in_main_thread(self._warn_of_obstacle):
-            self._warns_at = math.inf
-
-    def _warn_of_obstacle(self) -> None:
-        why = self._lasting_obstacle()
-        if why is None or self._is_closed:
-            return
-        code = "savepoints-inexact" if isinstance(why, obstacles.Inexact) else "savepoints-lacking"
-        self.notices.show(message(code, why=why), loud=True)
-
     # ---- step 1: the timer ----
 
     def poll(self) -> bool:
         """Returns whether a savepoint is due, and if so starts the search for a boundary. For any thread."""
-        self._warn_if_overdue()
         if not self.schedule.resumable_is_due():
             return False
         if self._is_polled:
@@ -411,7 +390,9 @@ class RunningCell:
 
     def _save_at_boundary(self, levels: list[Level]) -> None:
         """Captures the position and saves it. If it cannot be captured, takes a snapshot instead."""
-        if not self._can_save(waiting_max=1):  # after a snapshot, the next iteration may be an epoch away
+        # One save may be waiting, because after a snapshot the next iteration may be an epoch away.
+        self.is_held_up_by_store = not self._can_save(waiting_max=1)
+        if self.is_held_up_by_store:
             self._boundaries.stop()
             return
         site = site_of(levels)
@@ -632,6 +613,9 @@ class RunningCell:
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
             self._review_interval(frames, was_writing)
+            if code_of(where) != "place-before-line":  # that one only serves to move the cell
+                self.protection.rehearsals.on_savepoint(found.kinds, list(self._missing()))
+            self.protection.on_savepoint()
             self.saved.emit()
         return record.resumable
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
+from reitos.autosave import verdict
 from reitos.autosave.checks import evidence
 from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, left_name, savepoint_names
@@ -81,6 +82,7 @@ class Autosave:
     is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
     point: Point | None = None  # in the timeline, if it is the last of its series
     undo_log: str = ""  # the name of its log; older savepoints lack it
+    recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -105,7 +107,21 @@ class Autosave:
                    max(earlier, default=None), shown.get("cell_id", ""),
                    shown["autosave"].get("gpu_job", False),
                    inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
-                   is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""))
+                   is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
+                   recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))
+
+    def find_verdict(self) -> verdict.Verdict | None:
+        """Returns the latest verdict on its run. Another machine knows only the one in the savepoint."""
+        return verdict.stored.read(key_of(self.name)) or self.recorded_verdict
+
+    def find_failure(self) -> str | None:
+        """Returns why it is not offered, if it or an earlier savepoint of its run has failed."""
+        if self.obstacle and not self.inexact:
+            return None  # only its variables are offered
+        found = self.find_verdict()
+        if found and found.state == verdict.FAILED and found.version <= self.version:
+            return found.why
+        return None
 
     def accepting_inexact(self) -> Autosave:
         """What `--inexact` continues from."""
@@ -135,19 +151,26 @@ class Autosave:
         """Returns the advice for when it cannot be loaded, or an empty string."""
         if self.previous is None:
             return ""
+        recorded = self.recorded_verdict
+        if recorded and recorded.state == verdict.FAILED:  # the previous one has the same defect
+            return ""
         return message("try-previous-savepoint", version=self.previous)
 
     def quoted_command(self) -> str:
         return quote_command(self.command)
 
     def offer(self) -> str:
+        if failure := self.find_failure():
+            retry = replace(self.accepting_inexact() if self.inexact else self, needs_number=True)
+            return message("offer-withdrawn", savepoint=self.describe(), why=failure,
+                           command=retry.quoted_command())
         command = self.quoted_command()
         if self.needs_number:
             return message("offer-earlier-run", command=command, count=self.count)
         if self.obstacle and self.inexact:
             command = self.accepting_inexact().quoted_command()
             return message("offer-inexact", command=command, savepoint=self.describe(), why=self.inexact)
-        if self.later:
+        if self.later and not self.later.find_failure():
             return message("offer-exact-or-later", command=command, savepoint=self.describe(), option=INEXACT,
                            time=self.later.time, why=self.later.inexact)
         if self.obstacle:
@@ -233,6 +256,7 @@ class Savepoints:
 
     def __init__(self, link: Link, cells: CellTracker, saver: Saver, files: WrittenFiles) -> None:
         self._link, self._cells, self._saver, self.files = link, cells, saver, files
+        verdict.stored.keep_in(files.data)
         self.offered: Autosave | None = None  # after a crash or stop, until its cell saves again or finishes
         self.running: Execution | None = None
         self.unfinished: Execution | None = None  # the last one that failed after a savepoint
@@ -312,7 +336,10 @@ class Savepoints:
             self._finished.discard(execution.key)
         has_savepoint = execution.has_saved or self._is_continued
         self.has_just_finished = has_savepoint and finished
-        if has_savepoint or execution.obstacle:
+        if execution.verdict and (finished or not has_savepoint):
+            with self.files.unobserved():
+                verdict.stored.remove(execution.key)
+        if has_savepoint or execution.obstacle or execution.verdict:
             self.why_none = "" if has_savepoint or finished else execution.describe()
         if has_savepoint:
             self._sources[execution.key] = execution.source
@@ -442,7 +469,7 @@ class Savepoints:
     def status(self) -> list[str]:
         """For `%reitos status`, which may itself be the running cell."""
         executions = [self.running, self.unfinished]
-        lines = [each.describe() for each in executions if each and (each.where or each.obstacle)]
+        lines = [each.describe() for each in executions if each and each.has_status]
         if self.offered and not lines:
             lines.append(f"Cell [{self.offered.count}] did not finish. {self.offered.offer()}.")
         return lines

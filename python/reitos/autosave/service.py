@@ -29,6 +29,7 @@ from reitos.autosave.inputs.recorder import Recorder
 from reitos.autosave.planning.consent import PlanStopped
 from reitos.autosave.planning.report import Preview
 from reitos.autosave.position import Resumption
+from reitos.autosave.protection import LOAD_FAILURE_CODES
 from reitos.autosave.run_magic import RunMagic, SavedScript
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints, describe_failure
@@ -320,6 +321,7 @@ class Autosaver:
         if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
         file_guard.poll_unsaved_time(cell)
+        cell.protection.poll()
         cell.review_pause_delay()
         cell.prepare_savepoint()
         if not self._polls_for_pause:
@@ -532,6 +534,7 @@ class Autosaver:
                 spared_work.record(cell, work, is_script=self._host.is_script)
             if self._command.accepted_at is not None:  # the cell's programs may have newer changes
                 self._answer.close()
+            cell.protection.on_continued()
             self.failure = None
         except PlanStopped as stopped:
             self.failure = messages.reason_of(stopped)
@@ -540,6 +543,8 @@ class Autosaver:
             refusal = message("cannot-continue", why=error)
             self.failure = losses.join([refusal, message("start-cell-over")], ". ")
         except NotResumable as error:
+            if not self._command.dry_run and losses.code_of(messages.reason_of(error)) in LOAD_FAILURE_CODES:
+                cell.protection.on_failed_continuation(messages.reason_of(error))
             is_edited = cell.source != autosave.source or corrections.earlier_cells
             if is_edited and BATCH in self._request_part("metadata"):  # src/cli/runner/nbrun.c acts on the code
                 code = "edit-restarts-cell" if isinstance(error, PlaceGone) else "edit-refused"

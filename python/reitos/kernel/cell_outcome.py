@@ -30,6 +30,7 @@ from reitos.state.common.visibility import cell_id_of
 from reitos.state.daemon.link import Link
 from reitos.state.objects import temporary_folders
 from reitos.state.saving.saver import Saver
+from reitos.wording import losses
 from reitos.wording.losses import code_of
 from reitos.wording.messages import message, message_in, to_record
 
@@ -78,8 +79,22 @@ def _hint(execution: Execution, cause: str) -> str:
         savepoint = "its last savepoint, with results that may differ"
     if request := resource_requests.request_line(execution.source):
         command = f"{request}\n{command}"
+    if execution.failure:
+        offer = message("offer-withdrawn", command=quote_command(command), savepoint=savepoint,
+                        why=execution.failure)
+        return losses.join([offer, "."], "")
     code = "cell-paused-by-user" if cause == "pause" else "cell-stopped"
-    return message(code, command=quote_command(command), savepoint=savepoint)
+    hint = message(code, command=quote_command(command), savepoint=savepoint)
+    if version and cause == "error":
+        return losses.join([hint, message("continuation-raised")], " ")
+    return hint
+
+
+def _note_inexact_failure(cell: RunningCell, error: BaseException | None) -> None:
+    """Withdraws an inexact savepoint if the cell has raised an error before it got to another one."""
+    if error is not None and cell.execution.inexact and _unchanged_start(cell.execution):
+        why = message("inexact-continuation-raised", error=type(error).__name__)
+        cell.protection.on_failed_continuation(why)
 
 
 def _describe_refusal(result: Any) -> dict[str, Any] | None:
@@ -183,12 +198,15 @@ class CellOutcome:
         cause = None
         if cell is not None and not is_refused and _can_continue(cell.execution):
             cause = self._find_cause(cell, result)
+            if cause == "error":
+                _note_inexact_failure(cell, result.error_in_exec)
         if cause is not None:
             self._autosave.savepoints.has_stopped_early = True
             temporary_folders.keep_saved()
         self._autosave.on_cell_end(result)
         if is_refused or result.error_before_exec is not None:
             self._unfinished.undo_dismissal()
+            self._unfinished.note_failure()
             self._look_up()
         elif cell is not None and cause is not None:
             self._leave_unfinished(cell.execution, cause, result)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
 from reitos.autosave.command import Command
@@ -240,10 +239,6 @@ class Keeper:
     def end_script(self, is_finished: bool) -> None:
         """Ends the cell that begin_script() has started, if it has started one."""
         self.autosave.end_cell(is_finished)
-
-    def on_status_change(self, callback: Callable[[], None]) -> None:
-        """Calls callback() whenever the status of saving may have changed."""
-        self.saver.status_changed.subscribe(callback)
 
     def share_undo(self, ranks: Any) -> None:
         """Makes this process check and return files together with the other ranks of its job."""

@@ -26,6 +26,7 @@ from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording.losses import code_of
 
 FILE_BYTES = 65536  # as in src/server/gateway/dashboard/kernel_status.c
 MAX_VARIABLES = 20
@@ -40,7 +41,7 @@ def _abridge(missing: dict[str, str]) -> dict[str, str]:
 
 def _describe_savepoint(execution: Execution, cell: RunningCell | None) -> dict[str, Any] | None:
     """For the shim, should this process end."""
-    if execution.where is None:
+    if execution.where is None or execution.failure:
         return None
     lines = resource_requests.request_line(execution.source), "%reitos continue"
     return {"execution": execution.key, "time": execution.time, "command": "\n".join(filter(None, lines)),
@@ -153,16 +154,21 @@ class StatusFile:
         cell = self._autosave.running
         if stopped := self.unfinished.stopped_here():
             offered = stopped
-        if offered and not (running and running.where):
+        is_withdrawn = "failure" in (self.unfinished.status or {})
+        if offered and not is_withdrawn and not (running and running.where):
             status["autosave"] = {"command": offered.command[:MAX_CHARACTERS], "where": offered.where,
                                   "resumable": offered.obstacle is None, "cell_id": offered.cell_id,
                                   "earlier_run": offered.needs_number and not stopped,
                                   "source": offered.source[:MAX_SOURCE_CHARACTERS]}
         is_pausing = cell is not None and (cell.pause.is_pending or cell.pause.error is not None)
-        if running and (running.where or running.obstacle or is_pausing):
-            status["running"] = {"can_continue": running.where is not None, "pausing": is_pausing,
-                                 "savepoint": _describe_savepoint(running, cell),
+        if running and (running.has_status or is_pausing):
+            savepoint = _describe_savepoint(running, cell)
+            status["running"] = {"can_continue": savepoint is not None, "pausing": is_pausing,
+                                 "savepoint": savepoint,
                                  "detail": running.describe()[:MAX_SOURCE_CHARACTERS]}
+            if verdict := running.verdict:
+                status["running"]["protection"] = {"state": verdict.state, "code": code_of(verdict.why),
+                                                   "where": verdict.where[:MAX_CHARACTERS]}
             if cell and cell.long_interval.text:
                 status["running"]["long_interval"] = {"minutes": cell.long_interval.minutes,
                                                       "detail": cell.long_interval.text[:MAX_SOURCE_CHARACTERS]}

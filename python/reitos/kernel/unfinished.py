@@ -71,10 +71,14 @@ class Unfinished:
             return None
         savepoint, cause = entry.savepoint, entry.record.get("cause", "")
         offer = savepoint.offer()
+        if savepoint.find_failure():
+            return f"Cell [{savepoint.count}] did not finish. {offer}."
         if cause and not savepoint.obstacle and not savepoint.later:  # later cells may be long ones
             command = replace(savepoint, needs_number=True).quoted_command()
             offer = message("offer-continue", command=command, savepoint=savepoint.describe())
-        return f"Cell [{savepoint.count}] {STATES.get(cause, 'did not finish')}. {offer}."
+        text = f"Cell [{savepoint.count}] {STATES.get(cause, 'did not finish')}. {offer}."
+        verdict = savepoint.find_verdict()
+        return f"{text}\n  {verdict.describe()}" if verdict and verdict.is_protected else text
 
     def _read(self, key: str) -> dict[str, Any]:
         try:
@@ -194,6 +198,15 @@ class Unfinished:
         if "cause" in entry.record:
             status["cause"] = entry.record["cause"]
         entry.savepoint, entry.status = savepoint, status
+        self.note_failure()
+
+    def note_failure(self) -> None:
+        """Adds to the status why the savepoint is not offered, if it has failed."""
+        entry = self._entry
+        if entry is None or entry.savepoint is None or entry.status is None:
+            return
+        if failure := entry.savepoint.find_failure():
+            entry.status = {**entry.status, "failure": failure[:SOURCE_MAX]}
 
     def _find_changes(self, savepoint: Autosave) -> list[str] | None:
         """What the cell had changed or would have assigned. None: unknown, or too many to list."""

@@ -104,6 +104,8 @@ class Ending:
             return
         if why := self._await_mirror():
             report(message("savepoint-not-mirrored", why=why))
+        elif execution.failure:
+            report(message("command-may-not-continue", time=execution.time, why=execution.failure))
         elif ranks:
             ranks.report_savepoint()
         else:

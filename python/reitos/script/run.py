@@ -21,7 +21,7 @@ import types
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NoReturn
 
-from reitos.autosave import NotResumable, call_stack, savepoints
+from reitos.autosave import NotResumable, savepoints
 from reitos.autosave.execution import key_of
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.savepoints import Autosave
@@ -44,19 +44,13 @@ from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, environment, modules, secret_values
 from reitos.wording import losses
-from reitos.wording.losses import code_of
-from reitos.wording.messages import has_code, message
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
     from reitos.script.results.label import Label
     from reitos.script.results.of_script import ScriptResult
 
-WARNINGS_MAX = 5
-OVERDUE_INTERVALS = 3  # most obstacles pass sooner, as when the script has set itself up
-# These obstacles do not pass, so they are reported at once.
-LASTING_CODES = {"value-unsaved", "state-unsaved", "reading-standard-input", "distributed-without-launcher",
-                 "distributed-not-recorded"}
 READS_BYTES = re.compile(r"stdin\.buffer|stdin\.fileno|\b(read|open)\(0\b|/dev/stdin")
 
 PROCESS = Patch("Exit handlers, os.register_at_fork",
@@ -102,7 +96,6 @@ class Run:
         self._has_succeeded = self._has_own_ranks = False
         self._first_interrupt_handler = signal.getsignal(signal.SIGINT)
         self._savepoints = 0  # that this process has taken
-        self._warned: set[str] = set()
         self._has_reported_interval = False
         os.environ.setdefault("REITOS_STATE_AUTOSAVE", interval)
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
@@ -300,8 +293,6 @@ class Run:
                 self._ranks.attach(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
-            keeper.on_status_change(self._warn_of_obstacle)
-            self._host.timer.call_soon(self._check_progress, None)
         if found:
             self._file.note_savepoint()
             self.has_continued = True
@@ -354,13 +345,6 @@ class Run:
             raise NotResumable(message("reading-standard-input"))
         self.capturing.emit()
 
-    def _check_progress(self, savepoints_before: int | None) -> None:
-        """On the timer's thread."""
-        if self._savepoints == savepoints_before:
-            self._warn_of_obstacle(is_overdue=True)
-        if interval := self._keeper.interval:
-            self._host.timer.call_later(OVERDUE_INTERVALS * interval, self._check_progress, self._savepoints)
-
     def _on_savepoint(self) -> None:
         run_identity.note_savepoint(self._file, self._keeper.running_cell)
         self._savepoints += 1
@@ -370,23 +354,6 @@ class Run:
             self._has_reported_interval = True
             report(cell.long_interval.text)
         self.saved.emit()
-
-    def _warn_of_obstacle(self, is_overdue: bool = False) -> None:
-        """From any thread."""
-        execution = self._keeper.execution
-        obstacle = execution and execution.obstacle
-        if is_overdue and (frame := sys._current_frames().get(threading.main_thread().ident or 0)):
-            obstacle = call_stack.find_wait_for_children(frame) or obstacle
-        if not obstacle or code_of(obstacle) == "waiting-for-saving-ranks":
-            return
-        cell = self._keeper.running_cell
-        if cell and cell.schedule.requested and not cell.ranks:  # children/parent.py gives the notice
-            return
-        if not (is_overdue or has_code(obstacle, LASTING_CODES)):
-            return
-        if obstacle not in self._warned and len(self._warned) < WARNINGS_MAX:
-            self._warned.add(obstacle)
-            report(message("no-savepoint", why=obstacle))
 
     def _detach_child(self) -> None:
         self._ending.control.close()

@@ -15,6 +15,7 @@ All of it runs on the main thread, except the timer, which uses ipykernel's outp
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -190,11 +191,13 @@ class Command:
                 obstacle = message("program-not-saved-yet", program=self._repeat.title)
             try:
                 with cell.waiting(obstacle, self._stop):
+                    cell.protection.list_programs = self._list_runs
                     self._timer.schedule(self._on_timer)
                     code = plainly(line)
             finally:
                 self._attempt = None
                 _starting.clear()
+                cell.protection.list_programs = list
             self._guarded(lambda: self._end(attempt, code))
         if self._refusal:  # the lines that follow would use unfinished work
             raise UsageError(message("command-cannot-continue", program=self._repeat.title, why=self._refusal))
@@ -247,6 +250,15 @@ class Command:
             self._is_busy = False
 
     # ---- while it runs ----
+
+    def _list_runs(self) -> list[str]:
+        """Returns the keys of the command's unfinished runs. For the timer's thread."""
+        keys = []
+        for path in runs.run_files(self._repeat.folder):
+            # The file of a run that is starting or ending may be empty or gone.
+            with contextlib.suppress(OSError, ValueError, KeyError), open(path, "rb") as file:
+                keys.append(json.load(file)["reitos_run"])
+        return keys
 
     def _on_timer(self) -> None:
         if self._attempt is None:

@@ -178,9 +178,9 @@ def test_cell_learns_once_of_its_outermost_loops_obstacle(nb):
 for i in range(6):
     link.fileno(); layers(); save_if(i == 0)
     if i == 3:
-        service._active._warns_at = 0
+        service._active.protection._saved_at = float('-inf')
     if i >= 3:
-        service._active.poll()"""))
+        service._active.protection.poll()"""))
     assert shown.count("could not continue after a crash, because link could not be saved (socket)") == 1
 
 

@@ -68,13 +68,21 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
   }
   const version = versions?.version ?? report?.version;
   if (state === 'busy' && report?.running) {
-    const { can_continue, detail, long_interval } = report.running;
+    const { can_continue, detail, long_interval, protection } = report.running;
+    if (protection?.state === 'failed' || protection?.state === 'unprotected') {
+      return { tone: 'warning', label: 'Not protected', detail };
+    }
     if (can_continue && long_interval) {
       const label = `Savepoints every ${long_interval.minutes} min`;
       return { tone: 'warning', label, detail: `${long_interval.detail} ${detail}` };
     }
+    if (protection?.state === 'checked') {
+      // A place without counters describes a line of code, which is too long for the bar.
+      const place = protection.where.startsWith('at ') ? ` ${protection.where}` : '';
+      return { tone: 'good', label: `Protected: checked${place}`, detail };
+    }
     const label = `${version ? `Saved v${version}, cell` : 'Cell'} ${can_continue ? 'can' : 'cannot'} continue`;
-    return { tone: can_continue ? 'good' : 'warning', label, detail };
+    return { tone: can_continue ? 'good' : 'warning', label: protection ? `${label} (not checked)` : label, detail };
   }
   if (!version) return describeEmptyKernel(status);
   const unsaved = Object.entries(report?.unsaved ?? {});

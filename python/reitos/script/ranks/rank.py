@@ -3,7 +3,7 @@
 The timer's thread opens rounds and publishes the counts, because the main thread may be blocked in a
 collective. The main thread waits at boundaries and saves. No collective is added to the script's own.
 
-A round that takes too long is abandoned, with one notice for the job. If the launcher's store is lost, or the
+A round that takes too long is abandoned, with one notice for each cause. If the launcher's store is lost, or the
 job uses something that cannot be saved, it runs on without further savepoints, and keeps those that it has.
 They soon become stale (autosave/checks), so that they cannot displace what the job writes from then on.
 """
@@ -19,7 +19,7 @@ from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
 from reitos import script
-from reitos.autosave import NotResumable, savepoints
+from reitos.autosave import NotResumable, protection, savepoints
 from reitos.autosave.execution import savepoint_names
 from reitos.autosave.files import other_writers
 from reitos.autosave.files.undo_log import UndoLog
@@ -41,7 +41,7 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.pytorch import lightning_signals, process_groups
-from reitos.wording.losses import code_of
+from reitos.wording.losses import Note, code_of
 from reitos.wording.messages import message, reason_of
 
 IDLE_TICK_S, ROUND_TICK_S, WAIT_POLL_S = 0.1, 0.02, 0.003
@@ -57,7 +57,7 @@ MIRROR_S = 120  # at the end
 CONTINUING_CODES = {"continuing", "continuing-at"}  # only rank 0 prints these
 # A job prints one message on each of these topics, whatever its fields are. The keys are codes.
 TOPICS = {
-    "no-savepoint": "no savepoint",
+    "protection-unchecked": "not checked",
     "command-continues": "continues",
     "savepoint-not-mirrored": "not mirrored",
     "ranks-not-mirrored": "not mirrored",
@@ -82,6 +82,15 @@ class Stored(NamedTuple):
 
 def _name_ranks(ranks: list[int] | tuple[int, ...]) -> str:
     return "rank" + "s" * (len(ranks) > 1) + " " + ", ".join(map(str, ranks))
+
+
+def _topic_of(line: str) -> str:
+    """Returns what a notice is about. Each cause of a missing savepoint is a topic of its own."""
+    note = Note(line)
+    why = note.fields.get("why")
+    if note.code == "no-savepoint" and isinstance(why, str):
+        return protection.topic_of(why)
+    return TOPICS.get(note.code or "", line)
 
 
 def describe_absence(late: list[int], size: int) -> str:
@@ -146,7 +155,7 @@ class RankProcess:
         if code in CONTINUING_CODES or self._meeting is None or os.getpid() != self._pid:
             return self._job.rank == 0
         try:
-            return self._meeting.claim(TOPICS.get(code, line))
+            return self._meeting.claim(_topic_of(line))
         except OSError:
             return self._job.rank == 0
 
@@ -155,10 +164,10 @@ class RankProcess:
         if self._obstacle or os.getpid() != self._pid:
             return
         self._obstacle = obstacle
-        if execution := self._keeper.execution:
-            execution.unsaved.has_stopped_saving = True
+        if cell := self._keeper.running_cell:
+            cell.execution.unsaved.has_stopped_saving = True
+            cell.protection.stop_saving(obstacle)
         report(message("ranks-saving-stopped", why=obstacle))
-        self._is_news(message("no-savepoint", why=obstacle))  # that would add nothing
         self.leave()
 
     def _lose_store(self, error: OSError) -> None:
@@ -289,7 +298,9 @@ class RankProcess:
         cell.execution.work.is_counted = self._job.rank == 0
         cell.schedule.is_round_open = lambda: self._is_open
         lightning_signals.claim_sigterm = self._claim_sigterm
-        if not self._obstacle:
+        if self._obstacle:
+            cell.protection.stop_saving(self._obstacle)
+        else:
             self._timer.schedule(self._tick)
 
     def _claim_sigterm(self) -> bool:
@@ -345,7 +356,7 @@ class RankProcess:
             self._alone_since = now
         if self._alone_since is not None and now > self._alone_since + max(ROUND_MIN_S, 2 * interval):
             self._alone_since = math.inf
-            report(message("no-savepoint", why=message("rank-has-ended", rank=board.ended)))
+            self._cell.protection.report(message("rank-has-ended", rank=board.ended))
         self._round, self._is_open = board.round, board.phase == MEETING and not self._has_left
         if self._is_open and (now >= self._expires or self._waited >= WAITING_MAX_S):
             self._abandon(board.round, MEETING)
@@ -364,7 +375,7 @@ class RankProcess:
             why = message("ranks-slow-to-save", ranks=_name_ranks(late), seconds=CAPTURE_S)
         elif reasons:
             why = message("ranks-absent-because", absence=why, why=reasons[0])
-        report(message("no-savepoint", why=why))
+        self._cell.protection.report(why)
 
     # ---- rounds: the main thread ----
 

@@ -45,6 +45,10 @@ class Timers:
     # Between savepoints, from which the user is notified (autosave/long_interval.py).
     long_interval_s: float = 300
 
+    # Whether a run is protected (autosave/protection.py).
+    overdue_min_s: float = 4  # without a savepoint, before a notice; most obstacles have passed by then
+    rehearsal_after_s: float = 5  # a shorter run is not worth a second import of its libraries
+
     # A restore (common/mark.py).
     import_s: float = 120  # an import that takes longer waits for something that may never come
 

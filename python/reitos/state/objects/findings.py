@@ -36,6 +36,7 @@ class Findings:
     inexact: dict[int, tuple[object, str]] = field(default_factory=dict)  # by id(): the object, and why
     owners: dict[str, str] = field(default_factory=dict)  # variable -> library object with an unsaveable part
     incomplete: dict[str, str] = field(default_factory=dict)  # variable -> why; see report_incomplete()
+    kinds: set[str] = field(default_factory=set)  # the classes of the objects that were written
 
 
 _current: Findings | None = None
@@ -78,6 +79,11 @@ def begin_variable(variable: str) -> None:
     """A save may try several ways to write a variable, and the last one counts."""
     if _current is not None:
         _current.gaps.pop(variable, None)
+
+
+def report_kind(kind: type) -> None:
+    if _current is not None:
+        _current.kinds.add(str(class_name(kind)))
 
 
 def report_gap(variable: str, gap: Gap) -> None:

@@ -68,6 +68,7 @@ class Reachable:
         self.attributes: set[str] = set()  # that the user's code reads, of any object
         self.named_packages: set[str] = set()  # whose modules or functions the user's code names
         self.packages: set[str] = set()  # of every module, function and class that was reached
+        self.classes: list[type] = []  # of the objects that were reached
 
     @property
     def is_complete(self) -> bool:
@@ -135,6 +136,7 @@ class Reachable:
     def _meet(self, kind: type) -> None:
         module = str(class_name(kind)[0])
         self.packages.add(_package(module))
+        self.classes.append(kind)
         is_kernels = module.startswith(KERNEL_PACKAGES)
         reader = self._readers[id(kind)] = (lambda _: ()) if is_kernels else reach.reader_for(kind)
         if issubclass(kind, CODE):

@@ -211,6 +211,7 @@ class Handlers:
         return AS_AFTER, target
 
     def strategy(self, tp):
+        findings.report_kind(tp)
         strategy = self.usual_strategy(tp)
         failures = patching.failures_of(tp)
         if failures is None:

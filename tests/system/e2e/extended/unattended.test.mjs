@@ -89,7 +89,7 @@ for (const [kind, kernel] of [['reitosd', 'python3'], ['stock', 'reitos-python3'
       fixture.send('start');
       [server] = await fixture.readServers();
       await page.goto(`${server.url}lab/tree/night.ipynb?token=${server.token}`);
-      await lab.indicator('cell can continue').waitFor();
+      await lab.indicator('Protected: checked').waitFor();
       await lab.cell(1).locator('.jp-InputPrompt', { hasText: '*' }).waitFor();
       release(3, 4);
       await lab.output(2, 'score 5').waitFor();

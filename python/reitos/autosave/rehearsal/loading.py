@@ -1,0 +1,138 @@
+"""Loads a savepoint and rebuilds the frames of its functions, with the tests of continuation.py.
+
+This process is isolated like a set-up that runs again: its writes go to a scratch folder, and it has no network
+or GPU. Tensors of a GPU stay on the host, and large buffers are mapped from the store. No frame is entered.
+"""
+
+from __future__ import annotations
+
+import errno
+import functools
+import importlib
+import json
+import os
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any, NoReturn
+
+from reitos.autosave import NotResumable
+from reitos.autosave.constants import Constants
+from reitos.autosave.needs import Needs
+from reitos.autosave.position import Resumption
+from reitos.autosave.rehearsal.blame import Blame
+from reitos.autosave.rehearsal.job import Job
+from reitos.autosave.setup import devices, offline
+from reitos.autosave.setup.file_calls import FileCalls
+from reitos.autosave.setup.overlay import Overlay
+from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
+from reitos.patches.patching import Patch
+from reitos.state.common import names, native_files
+from reitos.state.common.record import text_of
+from reitos.state.common.restored import RUNNING_CELL, missing_of
+from reitos.state.idling import sandbox, scratch
+from reitos.state.objects import findings, open_files
+from reitos.state.process import ambient, secret_values
+from reitos.state.restoring import image_loader
+from reitos.wording.messages import message, reason_of, to_record
+
+SHARED_MEMORY = Patch("_posixshmem.shm_open, shm_unlink",
+                      "Only in a rehearsal: keeps it away from the shared memory of the run.")
+
+
+def _refuse(name: str, *args: object, **named: object) -> NoReturn:
+    raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), name)
+
+
+def _isolate(job: Job) -> None:
+    scratch.yield_to_the_kernel()
+    os.environ.update(job.variables)
+    secret_values.begin()  # the sandbox cannot reach the shim's files
+    native_files.is_trial = True
+    devices.hide()
+    offline.install(job.folder, sandbox.apply_landlock(job.folder))
+    FileCalls(Overlay(job.folder, os.path.join(job.folder, "upper"))).install()
+    for name in "shm_open", "shm_unlink":
+        SHARED_MEMORY.replace(importlib.import_module("_posixshmem"), name, _refuse)
+
+
+def _start_shell(folder: str) -> Any:
+    """Returns the shell of a kernel that serves no requests. It lacks the debugger, whose import is costly."""
+    from reitos.launch.spawned import make_trial_kernel
+    modules: dict[str, Any] = sys.modules
+    modules["debugpy"] = None
+    try:
+        return make_trial_kernel(scratch.kernel_arguments(folder)).shell
+    finally:
+        del modules["debugpy"]
+
+
+def _become_host(job: Job) -> tuple[dict[str, Any], Any]:
+    """Returns the namespace to load into, and its shell unless the run is a script."""
+    if job.script is None:
+        shell = _start_shell(job.folder)
+        return shell.user_ns, shell
+    namespace = vars(sys.modules["__main__"])
+    for name in [name for name in namespace if not name.startswith("__")]:
+        del namespace[name]
+    namespace["__file__"] = job.file
+    names.script_sources[:] = "", job.script
+    return namespace, None
+
+
+def _locate(job: Job, content: open_files.Content) -> str:
+    """Returns the file to reopen. One that the run writes is replaced with a file of its size and start."""
+    path, size = content[:2]
+    if path not in job.writable or path == os.devnull:
+        return path
+    with tempfile.NamedTemporaryFile(dir=job.folder, delete=False) as copy:
+        if os.path.isfile(path):
+            sandbox.Sandbox.copy_start(path, copy.name)
+        copy.truncate(size)
+    return copy.name
+
+
+def _rebuild(namespace: dict[str, Any], missing: dict[str, str], found: findings.Findings) -> str | None:
+    """Returns why continuing would be inexact, if so. Raises NotResumable."""
+    running = namespace.pop(RUNNING_CELL, None)
+    if running is None:
+        raise NotResumable(message("loops-not-restored", why=missing.get(RUNNING_CELL)))
+    needs = Needs(running["frames"], namespace, found, [])
+    if name := needs.find_missing(missing):
+        raise NotResumable(message("needed-variable-not-restored", name=name, why=missing[name]))
+    inexact = needs.find_inexact()
+    Resumption(running["frames"], Constants())
+    return inexact
+
+
+def _rehearse(job: Job) -> Verdict:
+    blame = Blame(job)  # its audit hook must precede those that refuse
+    _isolate(job)
+    namespace, shell = _become_host(job)
+    sys.path[:] = job.path
+    sys.argv[:] = job.argv
+    ambient.begin()
+    open_files.reopening = open_files.Reopening(functools.partial(_locate, job))
+    with findings.collecting() as found:
+        with blame.watching():
+            missing = missing_of(image_loader.load(job.image[0], namespace, shell, packs=job.image[1:]))
+        try:
+            inexact = _rebuild(namespace, missing, found)
+        except NotResumable as error:
+            if blame.is_on_savepoint([why for name, why in missing.items() if name not in job.unsaved]):
+                return Verdict(FAILED, reason_of(error))
+            return Verdict(UNCHECKED, message("check-inconclusive", why=error))
+    if inexact is None:
+        return Verdict(CHECKED)
+    if job.lacks_surroundings or blame.has_reached_outside():
+        return Verdict(UNCHECKED, message("check-inconclusive", why=inexact))
+    return Verdict(UNPROTECTED, inexact)
+
+
+def main(job: Job, result: str) -> None:
+    """Writes the outcome to the file `result`. The process is of no other use afterwards."""
+    try:
+        verdict = _rehearse(job)
+    except BaseException as error:  # noqa: BLE001 - unpickling code may raise anything
+        verdict = Verdict(UNCHECKED, message("check-not-run", why=text_of(error)))
+    Path(result).write_text(json.dumps({"state": verdict.state, "why": to_record(verdict.why)}))

@@ -1,0 +1,13 @@
+rehearsal_files = files(
+  '__init__.py',
+  'blame.py',
+  'job.py',
+  'loading.py',
+  'process.py',
+  'rehearsals.py',
+  'supervisor.py',
+)
+foreach f : rehearsal_files
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
+endforeach
+install_data(rehearsal_files, install_dir: package_dir / 'autosave' / 'rehearsal')

@@ -1,0 +1,270 @@
+"""A long run learns whether it is protected: by a rehearsal of its savepoint, or by a notice that it has none."""
+
+import json
+import re
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from cli import BUILD, PYTHON, Cli
+from jupyter_ws import Result
+from long_cells import LongCellNotebook, start_daemon
+from waiting import scaled, wait_until
+
+ENV = {"REITOS_PROTECTION_CHECKS": "on", "REITOS_STATE_AUTOSAVE": "0.3"}
+LIBRARY = '''
+import os, socket, subprocess, time
+from reitos.state.common.timers import timers
+timers.set(rehearsal_after_s=0, overdue_min_s=1e6)
+
+def goes_on(name="stop"):
+    time.sleep(0.02)
+    return not os.path.exists(name)
+
+class Table(dict):
+    def __init__(self, name):
+        self.name = name
+    def __reduce__(self):
+        return Table, (), vars(self)
+
+class Loading:
+    """Runs its code when it is loaded, and hides the cause of any error."""
+    def __init__(self, code):
+        self.code = code
+    def __setstate__(self, state):
+        vars(self).update(state)
+        try:
+            exec(self.code)
+        except OSError:
+            raise TypeError("no") from None
+'''
+LOOP = "while things.goes_on():\n    id(value)\n"
+
+
+def verdicts(data):
+    files = Path(data).glob("protection/" + "?" * 16)
+    return [json.loads(file.read_text()) for file in files]
+
+
+def await_outcomes(data, count=1):
+    def read():
+        return [each for each in verdicts(data) if each["version"]]
+
+    wait_until(lambda: len(read()) == count, "the rehearsal", scaled(300))
+    return read()
+
+
+def notices(result):
+    return [each["content"]["metadata"]["reitos"] for each in result.of("display_data")]
+
+
+@pytest.fixture
+def nb():
+    with closing(start_daemon(ENV, preload="json")) as daemon:
+        notebook = LongCellNotebook(daemon, "a")
+        notebook.library = Path(daemon.env["PYTHONPATH"], "things.py")
+        notebook.library.write_text(LIBRARY)
+        notebook.run("import os, subprocess, things")
+        yield notebook
+
+
+@pytest.fixture
+def cli():
+    with closing(Cli()) as made:
+        site = made.home / "site-packages"
+        site.mkdir()
+        (site / "things.py").write_text(LIBRARY)
+        made.env.update(ENV, PYTHONPATH=str(site))
+        yield made
+
+
+def await_status(nb, **expected):
+    def has_it():
+        try:
+            return expected.items() <= (nb.running() or {}).get("protection", {}).items()
+        except ValueError:  # the kernel is writing it
+            return False
+
+    wait_until(has_it, f"the status {expected}")
+
+
+def rehearse(cli, script, command=("train.py",), count=1):
+    """Returns the verdicts, and the standard error of the run, which must succeed."""
+    (cli.work / "train.py").write_text(f"import os, things\n{script}")
+    process = cli.start("run", "--resume", *command)
+    try:
+        found = await_outcomes(cli.data, count)
+    finally:
+        (cli.work / "stop").touch()
+        errors = process.communicate(timeout=scaled(120))[1]
+        print(errors)
+    assert process.returncode == 0, errors
+    return found, errors
+
+
+def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb):
+    pid = nb.pid()
+    request = nb.c.execute_async(f"while things.goes_on('next'): pass\nvalue = things.Table('a')\n{LOOP}")
+    await_status(nb, state="checked")
+    (nb.folder / "next").touch()
+    await_status(nb, state="failed")
+    wait_until(lambda: any(each["autosave"].get("protection", {}).get("state") == "failed"
+                           for each in nb.autosaves()), "a savepoint with the verdict")
+    nb.kill(pid)
+    result = Result(nb.c.collect(request))
+    [notice] = [each for each in notices(result) if each.get("code") == "check-failed"]
+    assert notice["fields"]["why"]["fields"]["name"] == "value"
+    assert "%reitos continue" not in str(result.of("error"))
+    command = re.search("`(%reitos continue \\d+)` tries again", nb.text("%reitos status"))[1]
+    nb.run(command, "error")
+    nb.library.write_text(LIBRARY.replace("self, name)", "self, name='')"))
+    nb.kill(nb.pid())
+    (nb.folder / "stop").touch()
+    nb.run(command)
+    assert nb.value("value.name") == "'a'"
+
+
+def test_a_failed_continuation_is_not_offered_again(nb):
+    nb.run("%env REITOS_PROTECTION_CHECKS=off")
+    nb.run_until_killed("value = things.Table('a')\nfor i in range(4): save_if(i == 1); kill_if(i == 3); id(value)")
+    assert "to resume it" in nb.text("%reitos status")
+    nb.run("%reitos continue", "error")
+    assert "tries again" in nb.text("%reitos status")
+
+
+def test_each_cause_of_a_blocked_cell_gets_one_notice(nb):
+    nb.run("os.mkfifo('first'); os.mkfifo('second')")
+    request = nb.c.execute_async("things.timers.set(overdue_min_s=0)\n"
+                                 "subprocess.run(['cat', 'first'])\nos.open('second', os.O_RDONLY)")
+    for pipe, code in ("first", "waiting-for-program"), ("second", "not-in-loop"):
+        await_status(nb, state="unprotected", code=code)
+        (nb.folder / pipe).write_text("")
+    causes = [each["fields"]["why"]["code"] for each in notices(Result(nb.c.collect(request)))]
+    assert len(causes) == 2 and "waiting-for-program" in causes
+
+
+def test_a_cell_has_the_verdict_of_its_program(nb):
+    (nb.folder / "train.py").write_text(f"import things\nvalue = things.Table('a')\n{LOOP}")
+    request = nb.c.execute_async(f"!{PYTHON} train.py")
+    await_status(nb, state="failed", code="needed-variable-not-restored")
+    (nb.folder / "stop").touch()
+    nb.c.collect(request)
+
+
+def test_inexact_is_not_proposed_if_a_library_needs_the_lost_state(nb):
+    nb.library.with_name("tracker.py").write_text(
+        "import socket\nlink = None\ndef init():\n    global link\n    link = socket.socket()\n"
+        "def log():\n    link.fileno()\n")
+    nb.library.with_name("coach.py").write_text(
+        "import tracker\nclass Coach:\n    def __init__(self):\n        self.tracker = tracker\n"
+        "        tracker.init()\n    def step(self):\n        self.tracker.log()\n")
+    nb.run("import coach\nnet = coach.Coach()")
+    nb.run_until_killed("for i in range(4): save_if(i == 1); kill_if(i == 3); net.step()")
+    refusal = nb.run("%reitos continue", "error").text
+    assert "library state tracker.link" in refusal and "--inexact" not in refusal
+
+
+def test_a_script_does_not_notice_its_rehearsal(cli):
+    (cli.work / "own.py").write_text("open('imports', 'a').write('x')\nclass Model: pass")
+    (cli.work / "kept").touch()
+    [verdict], errors = rehearse(cli, """import own, signal
+signal.signal(signal.SIGCHLD, lambda *_: os._exit(3))
+def train(*values):
+    with open("log", "w") as log:
+        log.write("start")
+        while things.goes_on():
+            id(values)
+            try:
+                os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:
+                continue
+            os._exit(4)
+train(own.Model(), things.Loading("os.remove('kept'); open('log', 'w')"))""")
+    assert (verdict["state"], errors) == ("checked", "")
+    assert [(cli.work / name).read_text() for name in ("imports", "log", "kept")] == ["x", "start", ""]
+    assert not verdicts(cli.data)
+
+
+@pytest.mark.parametrize("code", [
+    "socket.socket(socket.AF_UNIX).connect('own.sock')",
+    "raise RuntimeError('No CUDA GPUs are available')",
+    *(pytest.param(code, marks=pytest.mark.extended)
+      for code in ("open('rotated')", "assert os.path.exists('rotated')", "raise MemoryError", "os._exit(1)")),
+])
+def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
+    [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
+    assert verdict["state"] == "unchecked"
+    assert verdict["why"]["code"] in ("check-inconclusive", "check-died")
+
+
+def test_a_local_variable_that_does_not_load_is_a_failure(cli):
+    [verdict], _ = rehearse(cli, "def main(value):\n    while things.goes_on(): id(value)\nmain(things.Table('a'))")
+    assert verdict["state"] == "failed" and "Table" in verdict["why"]["text"]
+
+
+def test_a_rehearsal_ends_with_a_run_that_is_killed(cli):
+    (cli.work / "train.py").write_text(f"import things\nvalue = things.Loading('time.sleep(1000)')\n{LOOP}")
+    folder = cli.data / "run/rehearsal"
+    with cli.start("run", "--resume", "train.py") as process:
+        try:
+            wait_until((folder / "upper").exists, "the rehearsal to start")
+        finally:
+            process.kill()
+    wait_until(lambda: not folder.exists(), "the rehearsal to end", 100)  # before it counts as stalled
+
+
+TRAININGS = {
+    "trainer": ("ml", """import torch, transformers as t
+class Stop(t.TrainerCallback):
+    def on_step_end(self, args, state, control, **others):
+        control.should_training_stop = not things.goes_on()
+model = t.GPT2LMHeadModel(t.GPT2Config(vocab_size=8, n_embd=4, n_layer=1, n_head=1))
+rows = [{"input_ids": torch.arange(4), "labels": torch.arange(4)}] * 8000
+options = t.TrainingArguments("out", max_steps=10**6, report_to="tensorboard", dataloader_num_workers=1,
+                              disable_tqdm=True)
+t.Trainer(model, options, train_dataset=rows, callbacks=[Stop()]).train()"""),
+    "lightning": ("ml", """import lightning, torch
+class Model(lightning.LightningModule):
+    def training_step(self, batch):
+        self.trainer.should_stop = not things.goes_on()
+        return self.layer(batch).sum()
+    def configure_optimizers(self):
+        return torch.optim.Adam(self.parameters())
+model = Model()
+model.layer = torch.nn.Linear(2, 1)
+loader = torch.utils.data.DataLoader(torch.ones(1000, 2), num_workers=1)
+lightning.Trainer(max_epochs=1000, enable_progress_bar=False).fit(model, loader)"""),
+    "keras": ("trainers", """os.environ["KERAS_BACKEND"] = "torch"
+import keras, numpy
+class Stop(keras.callbacks.Callback):
+    def on_epoch_end(self, epoch, logs=None):
+        self.model.stop_training = not things.goes_on()
+model = keras.Sequential([keras.layers.Dense(1)])
+model.compile("adam", "mse")
+model.fit(numpy.ones((8, 2)), numpy.ones(8), epochs=10**6, verbose=0,
+          callbacks=[Stop(), keras.callbacks.CSVLogger("log.csv")])"""),
+}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", TRAININGS)
+def test_ordinary_trainings_are_checked(cli, name):
+    environment, script = TRAININGS[name]
+    cli.env.update(REITOS_PYTHON=str(BUILD / f"venv-{environment}/bin/python"), OMP_NUM_THREADS="1")
+    [verdict], _ = rehearse(cli, script)
+    print(verdict, (cli.data / "run/scripts.log").read_text())
+    assert verdict["state"] == "checked", verdict
+
+
+@pytest.mark.extended
+def test_each_rank_is_checked_without_its_peers(cli):
+    command = "--", BUILD / "venv-ml/bin/python", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
+    found, _ = rehearse(cli, """import torch, torch.distributed as dist
+dist.init_process_group("gloo")
+model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(2, 2))
+goes_on = torch.ones(1)
+while goes_on:
+    model(torch.ones(2)).sum().backward()
+    dist.broadcast(goes_on.fill_(things.goes_on()), 0)
+dist.destroy_process_group()""", (*command, "train.py"), count=2)
+    assert [each["state"] for each in found] == ["checked"] * 2, found
