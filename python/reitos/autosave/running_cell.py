@@ -614,7 +614,7 @@ class RunningCell:
         if frames is not None and record.resumable:
             self._review_interval(frames, was_writing)
             if code_of(where) != "place-before-line":  # that one only serves to move the cell
-                self.protection.rehearsals.on_savepoint(found.kinds, list(self._missing()))
+                self.protection.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
             self.protection.on_savepoint()
             self.saved.emit()
         return record.resumable

@@ -6,18 +6,24 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from cli import BUILD, PYTHON, Cli
+from cli import PYTHON, Cli
 from jupyter_ws import Result
 from long_cells import LongCellNotebook, start_daemon
 from waiting import scaled, wait_until
 
+REPO = Path(__file__).resolve().parents[3]
+ML_PYTHON = REPO / "build/venv-ml/bin/python"
 ENV = {"REITOS_PROTECTION_CHECKS": "on", "REITOS_STATE_AUTOSAVE": "0.3"}
 LIBRARY = '''
 import os, socket, subprocess, time
+from reitos.autosave import service
 from reitos.state.common.timers import timers
-timers.set(rehearsal_after_s=0, overdue_min_s=1e6)
+timers.set(rehearsal_after_s=1e6, overdue_min_s=1e6)
 
 def goes_on(name="stop"):
+    execution = service._active.execution
+    if vars(execution).setdefault("before_loop", execution.last_name) != execution.last_name:
+        timers.set(rehearsal_after_s=0)  # no savepoint of the set-up is rehearsed
     time.sleep(0.02)
     return not os.path.exists(name)
 
@@ -27,12 +33,14 @@ class Table(dict):
     def __reduce__(self):
         return Table, (), vars(self)
 
-class Loading:
+class Loading(dict):
     """Runs its code when it is loaded, and hides the cause of any error."""
     def __init__(self, code):
         self.code = code
-    def __setstate__(self, state):
-        vars(self).update(state)
+    def __reduce__(self):
+        return Loading, ('',), self.code
+    def __setstate__(self, code):
+        self.code = code
         try:
             exec(self.code)
         except OSError:
@@ -126,7 +134,8 @@ def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb)
 
 def test_a_failed_continuation_is_not_offered_again(nb):
     nb.run("%env REITOS_PROTECTION_CHECKS=off")
-    nb.run_until_killed("value = things.Table('a')\nfor i in range(4): save_if(i == 1); kill_if(i == 3); id(value)")
+    nb.run_until_killed("value = things.Table('a')\n"
+                        "for i in range(4): save_if(i == 1); kill_if(i == 3); id(value)")
     assert "to resume it" in nb.text("%reitos status")
     nb.run("%reitos continue", "error")
     assert "tries again" in nb.text("%reitos status")
@@ -198,8 +207,9 @@ def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
 
 
 def test_a_local_variable_that_does_not_load_is_a_failure(cli):
-    [verdict], _ = rehearse(cli, "def main(value):\n    while things.goes_on(): id(value)\nmain(things.Table('a'))")
-    assert verdict["state"] == "failed" and "Table" in verdict["why"]["text"]
+    [verdict], _ = rehearse(cli, "def main(value):\n    while things.goes_on(): id(value)\n"
+                                 "main(things.Table('a'))")
+    assert verdict["state"] == "failed" and verdict["why"]["fields"]["name"] == "value in main()"
 
 
 def test_a_rehearsal_ends_with_a_run_that_is_killed(cli):
@@ -214,7 +224,7 @@ def test_a_rehearsal_ends_with_a_run_that_is_killed(cli):
 
 
 TRAININGS = {
-    "trainer": ("ml", """import torch, transformers as t
+    "trainer": """import torch, transformers as t
 class Stop(t.TrainerCallback):
     def on_step_end(self, args, state, control, **others):
         control.should_training_stop = not things.goes_on()
@@ -222,8 +232,8 @@ model = t.GPT2LMHeadModel(t.GPT2Config(vocab_size=8, n_embd=4, n_layer=1, n_head
 rows = [{"input_ids": torch.arange(4), "labels": torch.arange(4)}] * 8000
 options = t.TrainingArguments("out", max_steps=10**6, report_to="tensorboard", dataloader_num_workers=1,
                               disable_tqdm=True)
-t.Trainer(model, options, train_dataset=rows, callbacks=[Stop()]).train()"""),
-    "lightning": ("ml", """import lightning, torch
+t.Trainer(model, options, train_dataset=rows, callbacks=[Stop()]).train()""",
+    "lightning": """import lightning, torch
 class Model(lightning.LightningModule):
     def training_step(self, batch):
         self.trainer.should_stop = not things.goes_on()
@@ -233,8 +243,8 @@ class Model(lightning.LightningModule):
 model = Model()
 model.layer = torch.nn.Linear(2, 1)
 loader = torch.utils.data.DataLoader(torch.ones(1000, 2), num_workers=1)
-lightning.Trainer(max_epochs=1000, enable_progress_bar=False).fit(model, loader)"""),
-    "keras": ("trainers", """os.environ["KERAS_BACKEND"] = "torch"
+lightning.Trainer(max_epochs=1000, enable_progress_bar=False).fit(model, loader)""",
+    "keras": """os.environ["KERAS_BACKEND"] = "torch"
 import keras, numpy
 class Stop(keras.callbacks.Callback):
     def on_epoch_end(self, epoch, logs=None):
@@ -242,23 +252,25 @@ class Stop(keras.callbacks.Callback):
 model = keras.Sequential([keras.layers.Dense(1)])
 model.compile("adam", "mse")
 model.fit(numpy.ones((8, 2)), numpy.ones(8), epochs=10**6, verbose=0,
-          callbacks=[Stop(), keras.callbacks.CSVLogger("log.csv")])"""),
+          callbacks=[Stop(), keras.callbacks.CSVLogger("log.csv")])""",
 }
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", TRAININGS)
 def test_ordinary_trainings_are_checked(cli, name):
-    environment, script = TRAININGS[name]
-    cli.env.update(REITOS_PYTHON=str(BUILD / f"venv-{environment}/bin/python"), OMP_NUM_THREADS="1")
-    [verdict], _ = rehearse(cli, script)
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), OMP_NUM_THREADS="1")
+    if name == "keras":
+        [packages] = REPO.glob("build/venv-trainers/lib/*/site-packages")
+        cli.env["PYTHONPATH"] += f":{packages}"
+    [verdict], _ = rehearse(cli, TRAININGS[name])
     print(verdict, (cli.data / "run/scripts.log").read_text())
     assert verdict["state"] == "checked", verdict
 
 
 @pytest.mark.extended
 def test_each_rank_is_checked_without_its_peers(cli):
-    command = "--", BUILD / "venv-ml/bin/python", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
+    command = "--", ML_PYTHON, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
     found, _ = rehearse(cli, """import torch, torch.distributed as dist
 dist.init_process_group("gloo")
 model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(2, 2))

@@ -48,6 +48,8 @@ export interface Unfinished extends Autosave {
   queued: string[];
   /** Why its results may differ from an undisturbed run, which `command` accepts. */
   inexact: string | null;
+  /** Why its savepoint is not offered, if that has failed to load or to continue. */
+  failure?: string;
   /** The variables that it changes; null if they are too many. */
   changes: string[] | null;
 }

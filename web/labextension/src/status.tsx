@@ -61,6 +61,10 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
     return { tone: 'active', label: 'Saving…', detail: 'The latest changes are not on disk yet.' };
   }
   const unfinished = unfinishedOf(status);
+  if (unfinished?.failure) {
+    const label = `Cell [${countOf(panel, unfinished)}] cannot continue`;
+    return { tone: 'warning', label, detail: `${label}, because ${unfinished.failure}.` };
+  }
   if (unfinished) {
     const detail = `${describeUnfinished(panel, unfinished)} Click to continue or dismiss it.`;
     const word = unfinished.cause === 'pause' ? 'paused' : 'unfinished';

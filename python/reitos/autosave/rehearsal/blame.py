@@ -38,6 +38,7 @@ OUTSIDE_WORDS = re.compile(
     r"|secret|cuda|cudnn|cublas|gpu|nvidia|nvml|nccl|\bhip\b|rocm|\btpu|xla|triton|\bdevices?\b|driver|backend"
     r"|process.?group|distributed|display", re.IGNORECASE)
 ERROR_NAME = re.compile(r"\b[A-Z]\w*(?:Error|Exception)\b")
+SHARES = re.compile(r"\bshares\b")  # see shares() in reitos_state/dec.c
 MISTAKES = {"TypeError", "AttributeError", "RecursionError"}
 ABSENT_PART = re.compile("NoneType|module|Shell|Kernel")  # a lone rank's process groups are None, for example
 
@@ -114,7 +115,8 @@ class Blame:
         text = "\n".join(errors)
         if self.has_reached_outside() or OUTSIDE_WORDS.search(text):
             return False
-        raised = set(ERROR_NAME.findall(text))
+        # A variable that merely shares objects with a lost one has no error of its own.
+        raised = {name for error in errors if not SHARES.search(error) for name in ERROR_NAME.findall(error)}
         if raised & {"SyntaxError", "IndentationError"}:  # a module is being edited
             return False
         if not self._job.lacks_surroundings:

@@ -20,6 +20,7 @@ class Job(NamedTuple):
     argv: list[str]
     began: float  # seconds since the epoch
     unsaved: list[str]  # variables that the savepoint is known to lack
+    local_classes: dict[str, str]  # what to call each local variable, and the name of its class
     writable: list[str]  # files that it has open for writing
     lacks_surroundings: bool  # the run has a GPU, other ranks or a foreign kernel, and the rehearsal does not
 

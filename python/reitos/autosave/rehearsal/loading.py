@@ -11,6 +11,7 @@ import functools
 import importlib
 import json
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -92,11 +93,25 @@ def _locate(job: Job, content: open_files.Content) -> str:
     return copy.name
 
 
-def _rebuild(namespace: dict[str, Any], missing: dict[str, str], found: findings.Findings) -> str | None:
+def _describe_lost_frames(job: Job, missing: dict[str, str]) -> str:
+    """Returns why the frames did not load. They are one value, so only the error points to a variable."""
+    why = missing.get(RUNNING_CELL, "")
+    words = re.findall(r"\w+", why)
+    for name in words:
+        if name in missing:  # a global variable that they share objects with
+            return message("needed-variable-not-restored", name=name, why=missing[name])
+    for name, kind in job.local_classes.items():
+        if kind in words:
+            return message("needed-variable-not-restored", name=name, why=why)
+    return message("loops-not-restored", why=why)
+
+
+def _rebuild(job: Job, namespace: dict[str, Any], missing: dict[str, str],
+             found: findings.Findings) -> str | None:
     """Returns why continuing would be inexact, if so. Raises NotResumable."""
     running = namespace.pop(RUNNING_CELL, None)
     if running is None:
-        raise NotResumable(message("loops-not-restored", why=missing.get(RUNNING_CELL)))
+        raise NotResumable(_describe_lost_frames(job, missing))
     needs = Needs(running["frames"], namespace, found, [])
     if name := needs.find_missing(missing):
         raise NotResumable(message("needed-variable-not-restored", name=name, why=missing[name]))
@@ -117,7 +132,7 @@ def _rehearse(job: Job) -> Verdict:
         with blame.watching():
             missing = missing_of(image_loader.load(job.image[0], namespace, shell, packs=job.image[1:]))
         try:
-            inexact = _rebuild(namespace, missing, found)
+            inexact = _rebuild(job, namespace, missing, found)
         except NotResumable as error:
             if blame.is_on_savepoint([why for name, why in missing.items() if name not in job.unsaved]):
                 return Verdict(FAILED, reason_of(error))

@@ -107,7 +107,8 @@ def _spawn(job: Job, file: int) -> int:
     return pid
 
 
-def start(cell: RunningCell, saver: Saver, unsaved: list[str], began: float) -> Rehearsal:
+def start(cell: RunningCell, saver: Saver, unsaved: list[str], local_classes: dict[str, str],
+          began: float) -> Rehearsal:
     """Starts to rehearse the last savepoint, which is durable. Raises Postponed, Refusal, Closed or OSError."""
     execution = cell.execution
     folder = os.path.realpath(os.path.join(cell.files.data, "run", "rehearsal"))
@@ -129,6 +130,6 @@ def start(cell: RunningCell, saver: Saver, unsaved: list[str], began: float) -> 
                   path=environment.start["path"], variables={},
                   script=cell.source if cell.host.is_script else None,
                   file=str(cell.namespace.get("__file__")), argv=list(map(str, sys.argv)), began=began,
-                  unsaved=unsaved, writable=execution.writable_files,
+                  unsaved=unsaved, local_classes=local_classes, writable=execution.writable_files,
                   lacks_surroundings=has_gpu_driver() or cell.ranks is not None or cell.host.is_guest)
         return Rehearsal(_spawn(job, file), os.dup(file), execution.where or "", version)

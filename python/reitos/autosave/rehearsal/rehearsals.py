@@ -17,9 +17,11 @@ import traceback
 from typing import TYPE_CHECKING
 
 from reitos import _state
+from reitos.autosave.position import Position
 from reitos.autosave.verdict import CHECKED, UNCHECKED, Verdict
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import text_of
+from reitos.state.common.reflection import class_name
 from reitos.state.common.timers import timers
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.saver import Saver
@@ -41,6 +43,17 @@ def _may_interrupt_main_thread() -> bool:
     return not any(module.startswith(UNINTERRUPTIBLE) for module in modules)
 
 
+def _describe_locals(position: Position) -> dict[str, str]:
+    """Returns the name of each local variable's class, unless that is built in."""
+    classes = {}
+    for call in position["functions"]:
+        for variable, value in call["variables"].items():
+            module, name = class_name(type(value))
+            if module != "builtins":
+                classes[f"{variable} in {call['function'].__name__}()"] = name.rpartition(".")[2]
+    return classes
+
+
 class Rehearsals:
     """poll() is for the timer's thread, and the rest for the main thread."""
 
@@ -56,6 +69,7 @@ class Rehearsals:
         self._covered = 0  # how many had been seen at the last rehearsal
         self._tried: set[frozenset[str]] = set()
         self._unsaved: list[str] = []
+        self._local_classes: dict[str, str] = {}
         self._has_passed = False
         self._count = 0
         self._errors = 0
@@ -64,11 +78,12 @@ class Rehearsals:
         self._is_requested = False
         self._is_closed = False
 
-    def on_savepoint(self, kinds: set[str], unsaved: list[str]) -> None:
+    def on_savepoint(self, position: Position, kinds: set[str], unsaved: list[str]) -> None:
         """`unsaved` has the variables that the savepoint is known to lack."""
         self._seen |= kinds
         self._kinds = frozenset(kinds)
         self._unsaved = unsaved
+        self._local_classes = _describe_locals(position)
 
     def _is_wanted(self) -> bool:
         if self._kinds is None or self._errors >= ERRORS_MAX or time.monotonic() < self._not_before:
@@ -132,7 +147,8 @@ class Rehearsals:
         from reitos.autosave.rehearsal import process
         assert self._kinds is not None
         try:
-            self._running = process.start(self._cell, self._saver, self._unsaved, self._began)
+            self._running = process.start(self._cell, self._saver, self._unsaved, self._local_classes,
+                                          self._began)
         except process.Postponed as why:
             self.delay = reason_of(why)
             return
