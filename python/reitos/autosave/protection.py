@@ -111,7 +111,8 @@ class Protection:
         """Records that this process has loaded the savepoint, which overrules an earlier failure."""
         execution = self._execution
         self._started = self._saved_at = time.monotonic()
-        execution.loaded = Verdict(CHECKED, "", execution.where or "", execution.continued_from)
+        if execution.where is not None:
+            execution.loaded = Verdict(CHECKED, "", execution.where, execution.continued_from)
         self._cause = execution.inexact
         self._update()
 

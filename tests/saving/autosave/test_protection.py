@@ -1,4 +1,4 @@
-"""A long run learns whether it is protected: by a rehearsal of its savepoint, or by a notice that it has none."""
+"""A long run learns whether it is protected: by a rehearsal, or by a notice that it has no savepoint."""
 
 import json
 import re

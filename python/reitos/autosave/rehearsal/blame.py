@@ -38,7 +38,7 @@ OUTSIDE_WORDS = re.compile(
     r"|secret|cuda|cudnn|cublas|gpu|nvidia|nvml|nccl|\bhip\b|rocm|\btpu|xla|triton|\bdevices?\b|driver|backend"
     r"|process.?group|distributed|display", re.IGNORECASE)
 ERROR_NAME = re.compile(r"\b[A-Z]\w*(?:Error|Exception)\b")
-SHARES = re.compile(r"\bshares\b")  # see shares() in reitos_state/dec.c
+SHARES = re.compile("shares objects with")  # DEC_SHARES_WITH in reitos_state/dec.h
 MISTAKES = {"TypeError", "AttributeError", "RecursionError"}
 ABSENT_PART = re.compile("NoneType|module|Shell|Kernel")  # a lone rank's process groups are None, for example
 

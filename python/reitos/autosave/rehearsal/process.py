@@ -96,7 +96,7 @@ def _require_spare_memory() -> None:
 
 
 def _spawn(job: Job, file: int) -> int:
-    """Returns the supervisor's ID. Our variables travel in the job, because they mark a process as the user's."""
+    """Returns the supervisor's ID. Our variables go in the job, because they mark a process as the user's."""
     variables = scratch_environment(job.folder)
     ours = {name: variables.pop(name) for name in list(variables) if environment.OURS.fullmatch(name)}
     os.write(file, json.dumps(job._replace(variables=ours)._asdict()).encode())

@@ -22,7 +22,7 @@ from reitos.autosave.verdict import UNCHECKED
 from reitos.state.common import host_memory
 from reitos.wording.messages import message, to_record
 
-NICENESS = 5  # with the lowest priority, a training that uses every core would delay the verdict by many minutes
+NICENESS = 5  # with the lowest priority, a training that uses every core would delay the verdict for long
 POLL_S = 0.05
 ASLEEP_S_MAX = 120  # in total, as when it waits for a lock that the run holds
 CPU_S_MAX = 900

@@ -3,7 +3,7 @@
 The timer's thread opens rounds and publishes the counts, because the main thread may be blocked in a
 collective. The main thread waits at boundaries and saves. No collective is added to the script's own.
 
-A round that takes too long is abandoned, with one notice for each cause. If the launcher's store is lost, or the
+A round that takes too long is abandoned, with one notice per cause. If the launcher's store is lost, or the
 job uses something that cannot be saved, it runs on without further savepoints, and keeps those that it has.
 They soon become stale (autosave/checks), so that they cannot displace what the job writes from then on.
 """
