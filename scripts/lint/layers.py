@@ -161,7 +161,7 @@ PYTHON_ALLOWED = {
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/setup": f"modules analysis launch {STATE_BASE} state/saving state/restoring state/idling "
                       "autosave",
-    "autosave/rehearsal": f"modules launch {STATE_BASE} state/saving state/restoring state/idling autosave",
+    "autosave/rehearsal": f"modules {STATE_BASE} state/saving state/restoring state/idling autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",
     "carry": f"modules {STATE_BASE} state/saving state/restoring autosave/files demand",

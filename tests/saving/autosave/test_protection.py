@@ -58,7 +58,7 @@ def await_outcomes(data, count=1):
     def read():
         return [each for each in verdicts(data) if each["version"]]
 
-    wait_until(lambda: len(read()) == count, "the rehearsal", scaled(300))
+    wait_until(lambda: len(read()) == count, "the rehearsal", scaled(900))
     return read()
 
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+StartKernel = Callable[[list[str]], Any]  # takes the arguments of ipykernel, and returns its application
 
 START_TIME = 19  # among the fields of /proc/PID/stat that follow the name
 

@@ -22,7 +22,7 @@ from reitos.autosave.constants import Constants
 from reitos.autosave.needs import Needs
 from reitos.autosave.position import Resumption
 from reitos.autosave.rehearsal.blame import Blame
-from reitos.autosave.rehearsal.job import Job
+from reitos.autosave.rehearsal.job import Job, StartKernel
 from reitos.autosave.setup import devices, offline
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.overlay import Overlay
@@ -57,21 +57,20 @@ def _isolate(job: Job) -> None:
         SHARED_MEMORY.replace(importlib.import_module("_posixshmem"), name, _refuse)
 
 
-def _start_shell(folder: str) -> Any:
+def _start_shell(folder: str, start_kernel: StartKernel) -> Any:
     """Returns the shell of a kernel that serves no requests. It lacks the debugger, whose import is costly."""
-    from reitos.launch.spawned import make_trial_kernel
     modules: dict[str, Any] = sys.modules
     modules["debugpy"] = None
     try:
-        return make_trial_kernel(scratch.kernel_arguments(folder)).shell
+        return start_kernel(scratch.kernel_arguments(folder)).shell
     finally:
         del modules["debugpy"]
 
 
-def _become_host(job: Job) -> tuple[dict[str, Any], Any]:
+def _become_host(job: Job, start_kernel: StartKernel) -> tuple[dict[str, Any], Any]:
     """Returns the namespace to load into, and its shell unless the run is a script."""
     if job.script is None:
-        shell = _start_shell(job.folder)
+        shell = _start_shell(job.folder, start_kernel)
         return shell.user_ns, shell
     namespace = vars(sys.modules["__main__"])
     for name in [name for name in namespace if not name.startswith("__")]:
@@ -120,10 +119,10 @@ def _rebuild(job: Job, namespace: dict[str, Any], missing: dict[str, str],
     return inexact
 
 
-def _rehearse(job: Job) -> Verdict:
+def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
     blame = Blame(job)  # its audit hook must precede those that refuse
     _isolate(job)
-    namespace, shell = _become_host(job)
+    namespace, shell = _become_host(job, start_kernel)
     sys.path[:] = job.path
     sys.argv[:] = job.argv
     ambient.begin()
@@ -144,10 +143,10 @@ def _rehearse(job: Job) -> Verdict:
     return Verdict(UNPROTECTED, inexact)
 
 
-def main(job: Job, result: str) -> None:
+def main(job: Job, start_kernel: StartKernel, result: str) -> None:
     """Writes the outcome to the file `result`. The process is of no other use afterwards."""
     try:
-        verdict = _rehearse(job)
+        verdict = _rehearse(job, start_kernel)
     except BaseException as error:  # noqa: BLE001 - unpickling code may raise anything
         verdict = Verdict(UNCHECKED, message("check-not-run", why=text_of(error)))
     Path(result).write_text(json.dumps({"state": verdict.state, "why": to_record(verdict.why)}))

@@ -38,7 +38,8 @@ import runpy
 runpy.run_path(sys.argv[2] + "/loader.py")["load_package"]()
 sys.modules["reitos"].__path__[:] = sys.argv[2:]
 from reitos.autosave.rehearsal import supervisor
-supervisor.main(int(sys.argv[1]))
+from reitos.launch.spawned import make_trial_kernel
+supervisor.main(int(sys.argv[1]), make_trial_kernel)
 """
 
 

@@ -16,7 +16,7 @@ import signal
 from pathlib import Path
 from typing import Any, NoReturn
 
-from reitos.autosave.rehearsal.job import Job, birth_of
+from reitos.autosave.rehearsal.job import Job, StartKernel, birth_of
 from reitos.autosave.setup import session
 from reitos.autosave.verdict import UNCHECKED
 from reitos.state.common import host_memory
@@ -37,8 +37,9 @@ def _close_other_files(kept: set[int]) -> None:
 
 
 class Supervisor:
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: Job, start_kernel: StartKernel) -> None:
         self._job = job
+        self._start_kernel = start_kernel
         self._image_bytes = os.fstat(job.image[0]).st_blocks * 512
         self._peak_bytes = 0
         self._asleep_s = 0.0
@@ -51,7 +52,7 @@ class Supervisor:
             os.close(self._job.lock)
             signal.pthread_sigmask(signal.SIG_SETMASK, [])
             from reitos.autosave.rehearsal import loading
-            loading.main(self._job, os.path.join(self._job.folder, RESULT))
+            loading.main(self._job, self._start_kernel, os.path.join(self._job.folder, RESULT))
         finally:
             os._exit(0)  # finalizers of the loaded objects would delete what the run still uses
 
@@ -93,7 +94,7 @@ class Supervisor:
             return {"state": UNCHECKED, "why": to_record(problem), **cost, "was_cut_short": True}
 
 
-def main(file: int) -> NoReturn:
+def main(file: int, start_kernel: StartKernel) -> NoReturn:
     """Replaces the job in this file with the result. All signals are blocked."""
     assert os.getsid(0) == os.getpid(), "it kills the other processes of its session"
     job = Job(**json.loads(os.pread(file, os.fstat(file).st_size, 0)))
@@ -106,7 +107,7 @@ def main(file: int) -> NoReturn:
     shutil.rmtree(job.folder, ignore_errors=True)  # of a supervisor that was killed
     os.mkdir(job.folder, 0o700)
     try:
-        os.pwrite(file, json.dumps(Supervisor(job).run()).encode(), 0)
+        os.pwrite(file, json.dumps(Supervisor(job, start_kernel).run()).encode(), 0)
     finally:
         shutil.rmtree(job.folder, ignore_errors=True)
         fcntl.flock(job.lock, fcntl.LOCK_UN)  # a process that the run has forked may share the descriptor
