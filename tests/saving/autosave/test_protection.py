@@ -213,14 +213,14 @@ def test_a_local_variable_that_does_not_load_is_a_failure(cli):
 
 
 def test_a_rehearsal_ends_with_a_run_that_is_killed(cli):
-    (cli.work / "train.py").write_text(f"import things\nvalue = things.Loading('time.sleep(1000)')\n{LOOP}")
+    (cli.work / "train.py").write_text(f"import things\nvalue = things.Loading('while 1: pass')\n{LOOP}")
     folder = cli.data / "run/rehearsal"
     with cli.start("run", "--resume", "train.py") as process:
         try:
             wait_until((folder / "upper").exists, "the rehearsal to start")
         finally:
             process.kill()
-    wait_until(lambda: not folder.exists(), "the rehearsal to end", 100)  # before it counts as stalled
+    wait_until(lambda: not folder.exists(), "the rehearsal to end")
 
 
 TRAININGS = {
