@@ -113,6 +113,8 @@ def generate(seed, is_script=False):
             habit, edit = "no edit", habits.no_edit(before, random)  # an accepted change must last
         reach = "the edited cell" if edit.repeated else draw(random, REACHES)
         order = draw(random, ORDERS if is_script else NOTEBOOK_ORDERS)
+        if order == "kill" and edit.new_cell and before.layout == "long cell":
+            order = "error"  # after a kill, the objects that the new cell uses would not exist
         rounds.append(Round(habit, edit, saved, order, reach, cells_to_run(before, edit, reach),
                             choose_options(random, edit)))
         before = edit.after
