@@ -43,7 +43,8 @@ def main():
             if result.outcome is Outcome.FAILED:
                 failed.append(seed)
             if seed in failed or args.verbose:
-                print(f"#### Seed {seed} --only {family}\n{session}## {result.outcome.value}: {result.detail}\n")
+                print(f"#### Seed {seed} --only {family}\n{session}", end="")
+                print(f"## {result.outcome.value}: {result.detail}\n")
             print(f"Seed {seed} ({family}) {result.outcome.value}. {tally.summary()}", flush=True)
     print(tally)
     if failed:

@@ -114,18 +114,20 @@ class Experiment:
         return "\n".join(form.format(name=name, value=value, upper=name.upper(), type=type(value).__name__,
                                      default=SETTINGS[name]) for name, value in self.settings.items())
 
-    def _changed(self):
-        return {name: value for name, value in self.settings.items() if value != SETTINGS[name]}
+    def _passed(self):
+        """Returns the settings that the command names. The others have their defaults."""
+        return {name: value for name, value in self.settings.items()
+                if name == "rate" or value != SETTINGS[name]}
 
     def arguments(self):
         if self.source != "argument":
             return []
-        return [f"--{name}={value}" for name, value in {"rate": SETTINGS["rate"], **self._changed()}.items()]
+        return [f"--{name}={value}" for name, value in self._passed().items()]
 
     def environment(self):
         if self.source != "environment":
             return {}
-        return {name.upper(): str(value) for name, value in {"rate": SETTINGS["rate"], **self._changed()}.items()}
+        return {name.upper(): str(value) for name, value in self._passed().items()}
 
     def files(self):
         files = {"json": {"config.json": json.dumps(self.settings)},
@@ -164,7 +166,8 @@ class Experiment:
         return f"def prepare(value, scale):\n    return value / scale + {self.offset}"
 
     def _definitions(self):
-        cells = {"imports": "import json, os, random, time, types\nfrom repair_cues import end_of\nrandom.seed(1)",
+        cells = {"imports": "import json, os, random, time, types\nfrom repair_cues import end_of\n"
+                            "random.seed(1)",
                  "classes": lines(CLASSES, WHILE_PASS if self.feed == "while loader" else RANGE_PASS),
                  "prepare": self.prepare()}
         if self.environment() and not self.is_script:
@@ -179,7 +182,8 @@ class Experiment:
         noise = "run_name = f'{time.time()}-{os.urandom(4).hex()}'" * self.has_noise
         return {
             "data": self._data_cell(),
-            "features": f"features = [prepare(value, {get('scale')}) for value in raw]\nheld_out = features[-3:]",
+            "features": f"features = [prepare(value, {get('scale')}) for value in raw]\n"
+                        "held_out = features[-3:]",
             "split": f"ids = {generator}.sample(range(20), 20)\ntrain_ids, test_ids = ids[:15], ids[15:]",
             "loader": f"data = Dataset(features, labels)\nloader = Loader(data, {get('batch_size')})",
             "model": f"model = Model({get('width')}, {get('initial')})",

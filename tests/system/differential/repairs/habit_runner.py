@@ -1,4 +1,4 @@
-"""Runs a session of habit_sessions.py on REITOS, and judges it by the twin with the changes at its savepoints."""
+"""Runs a session of habit_sessions.py on REITOS, and judges it by the twin with the same changes."""
 
 import itertools
 
@@ -10,8 +10,8 @@ from repairs.users import KILLED, Cues, write_source
 
 def run_plain(experiment, cells, later):
     """Returns the printed lines and the report."""
-    process = plain.run([*cells, experiment.code_reporting()], later, experiment.files(), experiment.arguments(),
-                        experiment.environment())
+    process = plain.run([*cells, experiment.code_reporting()], later, experiment.files(),
+                        experiment.arguments(), experiment.environment())
     assert process.returncode == 0, process.stderr
     return printed(process.stdout), reported(process.stdout)
 
@@ -59,7 +59,7 @@ def check_ending(output, cues):
 
 
 def check_result(user, experiment, accepted, saved, output):
-    """Judges the last run, which has continued after the step `saved` with the edits of the rounds `accepted`."""
+    """Judges the last run, which has continued after the step `saved` with the `accepted` rounds."""
     check_ending(output, Cues())
     report = reported(output.stdout) if experiment.is_script else user.observe(experiment.code_reporting())
     actual = printed(output.stdout), report

@@ -16,7 +16,7 @@ REACHES = {"the edited cell": 4, "the following cells too": 3, "all cells": 1, "
 
 @dataclass(frozen=True)
 class Round:
-    """The run takes a savepoint after the step `saved`, and stops. The user edits, runs `cells` and continues."""
+    """The run is saved after the step `saved`, and stops. The user edits, runs `cells` and continues."""
 
     habit: str
     edit: habits.Edit

@@ -11,6 +11,7 @@ from repairs.experiments import Experiment
 from repairs.outcomes import ANY, ASKS, CONTINUES, STOPS, UNASKED
 from repairs.programs import lines
 
+HELD_OUT = "held_out[:] = features[-3:]"
 # The values that a setting may get, and the field that receives it.
 FIELDS = {
     "batch_size": ((1, 2, 3), "loader.batch_size"),
@@ -48,11 +49,14 @@ def has_globals(experiment):
     return not experiment.is_script and experiment.host != "main"
 
 
+def derived_data(experiment):
+    """Returns the statements that update what the set-up has made from `raw`."""
+    return lines(f"features[:] = [prepare(value, {experiment.settings['scale']}) for value in raw]", HELD_OUT)
+
+
 def new_data(after):
     """Returns the statements that give all holders of the data its new values."""
-    return lines(f"raw[:], labels[:] = {after.columns()}",
-                 f"features[:] = [prepare(value, {after.settings['scale']}) for value in raw]",
-                 "held_out[:] = features[-3:]")
+    return lines(f"raw[:], labels[:] = {after.columns()}", derived_data(after))
 
 
 def setting(name, experiment, random):
@@ -171,20 +175,22 @@ def data_edited_in_place(experiment, random):
 
 def data_edited_too_late(experiment, random):
     statement = f"raw[{random.randrange(8)}] = 0"
-    return Edit(experiment, (statement,), ASKS, statement)
+    return Edit(experiment, (statement, lines(statement, derived_data(experiment))), ASKS, statement)
 
 
 def lists_edited_under_iterators(experiment, random):
     if experiment.feed != "zip":
         return None
-    statement = random.choice([f"for broken in 8, {random.randrange(8)}:\n    del features[broken], labels[broken]",
+    statement = random.choice([f"for broken in 8, {random.randrange(8)}:\n"
+                               "    del features[broken], labels[broken]",
                                "features.insert(0, 0.75)\nlabels.insert(0, 1)",
                                "features.reverse()\nlabels.reverse()"])
-    return Edit(experiment, (statement,), ASKS, statement)
+    return Edit(experiment, (statement, lines(statement, HELD_OUT)), ASKS, statement)
 
 
 def later_alias(experiment, random):
-    statement = random.choice(("losses = history['loss']", "row = model.weights[0]", "state = model.state_dict()"))
+    statement = random.choice(("losses = history['loss']", "row = model.weights[0]",
+                               "state = model.state_dict()"))
     return Edit(experiment, (statement,), new_cell=statement)
 
 
@@ -192,8 +198,8 @@ HABITS = {f"new {name}": functools.partial(setting, name) for name in FIELDS} | 
     habit.__name__.replace("_", " "): habit for habit in (
         two_settings, added_callback, rescaled_data, corrected_preparation, corrected_sample, deleted_sample,
         other_split, other_shape, other_initial_weights, line_above_the_place, no_edit, cell_run_again,
-        redrawn_split, assigned_field, assigned_setting, rebuilt_object, another_experiment, data_edited_in_place,
-        data_edited_too_late, lists_edited_under_iterators, later_alias)}
+        redrawn_split, assigned_field, assigned_setting, rebuilt_object, another_experiment,
+        data_edited_in_place, data_edited_too_late, lists_edited_under_iterators, later_alias)}
 WEIGHTS = {"new batch_size": 3, "new rate": 2, "deleted sample": 2, "corrected sample": 2, "rebuilt object": 2,
            "redrawn split": 3, "lists edited under iterators": 4, "later alias": 2}
 

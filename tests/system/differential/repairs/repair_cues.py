@@ -1,7 +1,7 @@
 """Saves, kills and describes a session. Its cells import this module on both sides.
 
-On REITOS, end_of() follows the cues in the symbolic link that REPAIR_CUES names. A file would count as a changed
-input of the run. In plain Python, it runs the later cells that belong to a savepoint.
+On REITOS, end_of() follows the cues in the symbolic link that REPAIR_CUES names. A file would count as a
+changed input of the run. In plain Python, it runs the later cells that belong to a savepoint.
 """
 
 import contextlib
@@ -74,11 +74,13 @@ def report_only(namespace, names):
 
 def report_with_code(namespace):
     """Prints the description and hashes of the functions and methods, without changing anything."""
-    found = describe({name: value for name, value in namespace.items() if name != "parser"})  # Graph cannot read it
+    # Graph cannot describe the native objects in a parser.
+    found = describe({name: value for name, value in namespace.items() if name != "parser"})
     for name in found.keys() & namespace.keys():
         value = namespace[name]
         members = vars(value).values() if isinstance(value, type) else [value]
-        found[f"code of {name}"] = [hash(each.__code__) for each in members if isinstance(each, types.FunctionType)]
+        found[f"code of {name}"] = [hash(each.__code__) for each in members
+                                    if isinstance(each, types.FunctionType)]
     print("report", json.dumps(found))
 
 

@@ -33,7 +33,7 @@ class Round:
 
     @property
     def options(self):
-        """Returns how the user tries to continue. A repair without effect must be asked about, and is declined."""
+        """Returns how the user tries to continue. The user declines a repair without effect."""
         if self.fault.is_spent:
             return ("",)
         return ASK_FIRST

@@ -180,7 +180,8 @@ class Users(contextlib.ExitStack):
         libraries = install_cues(cli.home)
         for module in HERE / "repair_cues.py", LIBRARY / "observer.py":
             shutil.copy(module, libraries)
-        cli.env.update(PYTHONPATH=libraries, REITOS_STATE_AUTOSAVE="1000000", REPAIR_CUES=f"{cli.home}/cues.link")
+        cli.env.update(PYTHONPATH=libraries, REITOS_STATE_AUTOSAVE="1000000",
+                       REPAIR_CUES=f"{cli.home}/cues.link")
         return cli
 
     @contextlib.contextmanager
