@@ -15,7 +15,8 @@ from servers import REPO, machine
 from waiting import wait_until
 
 SCRIPT = """import os, time, torch
-weights = [torch.rand(4 << 20) for _ in range({count})]
+first = torch.rand(4 << 20)
+weights = [first + number for number in range({count})]
 while not os.path.exists("stop"):
     time.sleep(0.1)
 print(len(weights))
