@@ -243,7 +243,8 @@ class Corrections:
         for saved in position["functions"]:
             code = frames.successor(saved, self._plan)
             if code is None:
-                _require_same_source(saved)
+                if not self._has_saved_module(saved, position):
+                    _require_same_source(saved)
                 corrected.append(saved)
                 self._plan.depth += len(running_loops.frame_of(saved).loops())
                 continue
@@ -258,6 +259,13 @@ class Corrections:
         if self._policy is Policy.NOT_RUN and self.source != self.saved_source:
             self._review(position)
         return preambles
+
+    def _has_saved_module(self, saved: SavedFunction, position: Position) -> bool:
+        """Returns whether the function's module stays loaded as it was saved, whatever its file has now."""
+        name = saved["function"].__globals__.get("__name__", "")
+        if self._policy is not Policy.NONE or name not in position["modules"]:
+            return False
+        return bool(modules.sums().get(name) == position["modules"][name])
 
     def _require_accepted(self, function: types.FunctionType, code: types.CodeType) -> None:
         """Asks for the user's consent if `code` changes a module's running function."""
