@@ -299,6 +299,9 @@ static int note_slow(struct enc *e, PyObject *v, double took)
 {
     if (!e->slow || took < e->slow_s)
         return 0;
+    took = time_budget_call_cost(&e->time, took);
+    if (took < e->slow_s)
+        return 0;
     PyObject *key = PyLong_FromVoidPtr(v);
     PyObject *how = Py_BuildValue("(Nd)", identity_new(v), round(took * 10) / 10);
     int rc = key && how ? PyDict_SetItem(e->slow, key, how) : -1;

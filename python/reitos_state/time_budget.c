@@ -34,6 +34,16 @@ static double cost_until(const struct time_budget *budget, struct time_sample no
     return (double)(now.cpu_us - budget->last.cpu_us) / 1e6;
 }
 
+double time_budget_call_cost(const struct time_budget *budget, double wall_s)
+{
+    struct time_sample now = take_sample();
+    if (now.modules != budget->last.modules)
+        return 0;
+    if (now.sleeps != budget->last.sleeps)
+        return wall_s;
+    return fmin(wall_s, (double)(now.cpu_us - budget->last.cpu_us) / 1e6);
+}
+
 int time_budget_init(struct time_budget *budget, PyObject *seconds, PyObject *costs, int stop_fd)
 {
     *budget = (struct time_budget){.costs = costs, .stop_fd = stop_fd, .last = take_sample()};

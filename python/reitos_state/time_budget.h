@@ -37,4 +37,7 @@ int time_budget_init(struct time_budget *budget, PyObject *seconds, PyObject *co
 /* Charges the time since the last check to `variable`. Costs one clock read if that was recent. */
 int time_budget_check(struct time_budget *budget, PyObject *variable);
 
+/* Returns the cost of a call that has just taken `wall_s`: its CPU time, unless it has blocked. */
+double time_budget_call_cost(const struct time_budget *budget, double wall_s);
+
 #endif

@@ -9,6 +9,7 @@ import os
 import random
 import shutil
 import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -70,12 +71,12 @@ class Trial:
 
         wait_until(has_arrived, "the cell's progress", timeout=scaled(600))
 
-    def run_and_kill(self, code):
+    def run_and_kill(self, code, intervals):
         """Returns the obstacle that the status showed, if the cell took no savepoint."""
         self.nb.run("pass", timeout=scaled(300))  # a restore imports as much as the set-up did
         pid, earlier = int(self.nb.value("__import__('os').getpid()")), self.savepoints()
         request = self.nb.c.execute_async(code)
-        self.follow(1.4 * INTERVAL_S, until=lambda: self.savepoints() - earlier)
+        self.follow(intervals * INTERVAL_S, until=lambda: self.savepoints() - earlier)
         obstacle = None
         if self.savepoints() - earlier:
             self.follow(self.random.uniform(0, INTERVAL_S / 4))
@@ -87,10 +88,10 @@ class Trial:
         assert self.nb.collect(request).status == "error"
         return obstacle
 
-    def check(self):
-        assert self.run_and_kill(self.program.cell) is None
-        for _ in range(KILLS - 1):
-            assert self.run_and_kill("%reitos continue") is None
+    def check(self, kills=KILLS, intervals=1.4):
+        assert self.run_and_kill(self.program.cell, intervals) is None
+        for _ in range(kills - 1):
+            assert self.run_and_kill("%reitos continue", intervals) is None
         (self.nb.folder / training_pace.PAUSE).write_text("0")
         print(self.nb.shown(self.nb.run("%reitos continue", timeout=scaled(300))).partition("\n\n")[0][:1000])
         assert self.nb.value(self.program.result) == self.expected
@@ -153,3 +154,24 @@ class TestOtherLibraries:
 
     def test_grid_search(self, trial):
         trial(programs.GRID_SEARCH).check()
+
+
+@pytest.fixture
+def busy_processes():
+    """They also end if pytest is killed."""
+    spin = f"import os\nwhile os.getppid() == {os.getpid()}: pass"
+    with contextlib.ExitStack() as stack:
+        for _ in range(int(os.getenv("REITOS_BUSY_PROCESSES", "8"))):
+            process = stack.enter_context(subprocess.Popen([sys.executable, "-c", spin]))
+            stack.callback(process.kill)
+        yield
+
+
+@pytest.mark.serial
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("name", ["function", "trainer", "lightning", "fastai", "xgboost", "keras"])
+def test_frameworks_continue_exactly_beside_eight_busy_processes(trial, request, name):
+    program = programs.keras_on("jax", "trainers") if name == "keras" else getattr(programs, name.upper())
+    started = trial(program)
+    request.getfixturevalue("busy_processes")
+    started.check(kills=1, intervals=3)  # load may lengthen the interval

@@ -4,12 +4,16 @@ import contextlib
 import importlib
 import mmap
 import os
+import resource
 import signal
 import sys
 import threading
 
+from reitos.state.common.own_time import OwnTime
 from reitos.state.common.stored_names import to_current
 from reitos.state.common.timers import timers
+
+TICK_S = 1
 
 mark = None
 script_folder = "."  # where a script has started
@@ -20,18 +24,36 @@ class TooLong(BaseException):
     """Not to be taken for an error by the code that is imported."""
 
 
+def read_progress():
+    """Returns a value that changes while an import loads modules or reads from a disk."""
+    usage = resource.getrusage(resource.RUSAGE_THREAD)
+    return len(sys.modules), usage.ru_majflt, usage.ru_inblock
+
+
 @contextlib.contextmanager
 def limited(name):
-    """Signals come to the main thread, and the notebook may have a use for this one."""
+    """Ends an import that makes no progress for `timers.import_s` of its own time (own_time.py).
+
+    It does nothing outside the main thread, or if the notebook has a use for SIGALRM.
+    """
     if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGALRM):
         yield
         return
 
-    def stop(number, frame):
-        raise TooLong
+    tick_s = min(TICK_S, timers.import_s / 4)
+    progress = read_progress()
+    stalled = OwnTime(tick_s)
 
-    signal.signal(signal.SIGALRM, stop)
-    signal.setitimer(signal.ITIMER_REAL, timers.import_s, 1)  # and again, should somebody have caught it
+    def on_tick(number, frame):
+        nonlocal progress, stalled
+        if progress != read_progress():
+            progress = read_progress()
+            stalled = OwnTime(tick_s)
+        elif stalled.read() >= timers.import_s:
+            raise TooLong  # and again at the next tick, should somebody catch it
+
+    signal.signal(signal.SIGALRM, on_tick)
+    signal.setitimer(signal.ITIMER_REAL, timers.import_s, tick_s)  # a usual import gets no signal
     try:
         yield
     except TooLong:

@@ -26,6 +26,7 @@ state_files = files(
   'native_files.py',
   'native_writes.py',
   'notices.py',
+  'own_time.py',
   'plain_data.py',
   'record.py',
   'reflection.py',

@@ -36,6 +36,9 @@ class Timers:
     given_up_s: float = 60  # until such a variable is tried again
     interrupted_save_s: float = 1  # in which an interrupted save may still finish
 
+    # A library's thread that is at work when a savepoint is due (objects/service_threads.py).
+    busy_thread_s: float = 10  # for it to become idle
+
     # The savepoint before a GPU cell is paused (autosave/before_pause.py).
     pause_unsaved_min_s: float = 1  # less work is not worth another cell's wait
     pause_cost_max_s: float = 0.25  # expected, of the save, for which another cell waits
@@ -50,7 +53,7 @@ class Timers:
     rehearsal_after_s: float = 5  # a shorter run is not worth a second import of its libraries
 
     # A restore (common/mark.py).
-    import_s: float = 120  # an import that takes longer waits for something that may never come
+    import_s: float = 120  # without progress, after which an import waits for something that may never come
 
     def set(self, **values: float) -> None:
         """Raises AttributeError for a name that the table does not have."""

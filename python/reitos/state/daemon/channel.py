@@ -13,10 +13,12 @@ import select
 import socket
 import time
 
+from reitos.state.common import own_time
 from reitos.wording.messages import message
 
 PACKET_MAX = 65536
 FILES_MAX = 253  # in one packet, as Linux has it
+WORKING_MAX_S = 600  # beyond a deadline, for a daemon that waits for a processor or a disk
 SEND_S = 5     # for a daemon that reads slowly
 PEEKED_MAX = 64  # packets
 SO_PEEK_OFF = 42
@@ -116,6 +118,17 @@ class Channel:
         poll = select.poll()
         poll.register(self.fileno(), event)
         return bool(poll.poll(max(0, seconds) * 1000))
+
+    def wait_while_working(self):
+        """Extends a wait that has timed out, for as long as the daemon is merely slow. Returns as wait()."""
+        self.check()
+        pid = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED)  # the first field
+        for _ in range(WORKING_MAX_S):
+            if pid == os.getpid() or not own_time.is_working(pid):
+                break
+            if self.wait(1):
+                return True
+        return self.wait(0)
 
     def send(self, message, files=()):
         data = json.dumps(message).encode()

@@ -10,6 +10,7 @@ from reitos.state.common.event import Event
 from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Channel, Closed, close_all, read_json
 
+NO_ANSWER = "the daemon does not answer"
 WELCOME_S = 3      # for a daemon that is there
 ASK_S = 10
 FORGET_S = 600     # the disk is cleaned meanwhile
@@ -75,8 +76,8 @@ class Link:
             if self.refused:
                 raise Closed(self.refused)
             left = max(deadline, self.patient_until) - time.monotonic()
-            if left < 0:
-                raise Closed("the daemon does not answer")
+            if left < 0 and not (self.channel and self.channel.wait_while_working()):
+                raise Closed(NO_ANSWER)
             if not self.reach():
                 time.sleep(PAUSE_S)
             elif self.channel.wait(left):
@@ -154,8 +155,9 @@ class Link:
         self.asked, self.answer = self.asked + 1, None
         self.channel.send({"op": "ask", "id": self.asked, "what": what, **arguments})
         while self.answer is None:
-            if not self.channel.wait(max(deadline, self.patient_until) - time.monotonic()):
-                raise Closed("the daemon does not answer")
+            left = max(deadline, self.patient_until) - time.monotonic()
+            if not self.channel.wait(left) and not self.channel.wait_while_working():
+                raise Closed(NO_ANSWER)
             self.take_in()
             if self.channel is None:
                 raise Closed("the daemon closed the connection")

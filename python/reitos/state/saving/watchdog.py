@@ -21,7 +21,6 @@ from __future__ import annotations
 import _signal  # type: ignore[import-not-found,unused-ignore]  # signal's wrappers are slow
 import contextlib
 import os
-import resource
 import sys
 import threading
 import time
@@ -33,6 +32,7 @@ from reitos import _state
 from reitos.patches.patching import Patch
 from reitos.state.common import held_interrupts, host_memory
 from reitos.state.common.event import Event
+from reitos.state.common.own_time import OwnTime
 from reitos.state.common.restored import RUNNING_CELL
 from reitos.state.common.timers import timers
 from reitos.state.daemon.streaming import StreamError
@@ -90,22 +90,16 @@ class _Progress:
         self.stalled_s = 0.0  # spent on the present object
         self._first_mib = host_memory.own_mib()
         self._position: tuple[int, int] | None = None
-        self._cpu_s = 0.0
-        self._sleeps = 0
+        self._stall = OwnTime(TICK_S)
 
     def note_tick(self, steps: int) -> None:
         position = steps, len(sys.modules)  # a slow import is progress too
-        cpu_s = time.thread_time()
-        sleeps = resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
-        if position != self._position:
-            self.stalled_s = 0.0
-        elif sleeps != self._sleeps:
-            self.stalled_s += TICK_S
-        else:
-            self.stalled_s += min(cpu_s - self._cpu_s, TICK_S)
+        if position == self._position:
+            self.stalled_s = self._stall.read()
+            return
         self._position = position
-        self._cpu_s = cpu_s
-        self._sleeps = sleeps
+        self._stall = OwnTime(TICK_S)
+        self.stalled_s = 0.0
 
     def find_excess(self, share: float) -> str | None:
         """Returns the reason to give up, if the work exceeds this share of the limits."""
