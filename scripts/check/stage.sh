@@ -218,6 +218,7 @@ stage_extended_setup() {
     scripts/testenv.sh libraries tests/envs/libraries-requirements.txt
     scripts/testenv.sh aiobotocore tests/envs/aiobotocore-requirements.txt
     scripts/testenv.sh readers tests/envs/readers-requirements.txt
+    scripts/testenv.sh surroundings tests/envs/surroundings-requirements.txt
     scripts/testenv.sh repeat tests/envs/repeat-requirements.txt
     scripts/testenv.sh pool tests/envs/pool-requirements.txt
     scripts/testenv.sh mlflow tests/envs/mlflow-requirements.txt

@@ -12,7 +12,7 @@ NEWEST_ENVIRONMENTS = "libraries", "tensorflow", "trainers", "objects", "ml"
 DISTRIBUTIONS = {"bs4": "beautifulsoup4", "cupy": "cupy-cuda12x", "cv2": "opencv-python-headless",
                  "faiss": "faiss-cpu", "google": "google-auth", "llama_index": "llama-index-core",
                  "PIL": "pillow", "sklearn": "scikit-learn", "tensorflow": "tensorflow-cpu",
-                 "xgboost": "xgboost-cpu", "zmq": "pyzmq"}
+                 "pygame": "pygame-ce", "xgboost": "xgboost-cpu", "zmq": "pyzmq"}
 
 
 class Range(NamedTuple):

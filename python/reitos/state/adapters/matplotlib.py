@@ -135,6 +135,8 @@ def capture_figures() -> dict[str, Any] | None:
     tools, figure = loaded("IPython.core.pylabtools"), loaded("matplotlib.figure")
     if not tools or not figure or not loaded("matplotlib_inline.backend_inline"):
         return None
+    if traits.shell_now() is None:  # a script that has inherited a kernel's MPLBACKEND
+        return None
     found, formatters = {}, traits.shell_now().display_formatter.formatters
     for kind in "image/png", "image/svg+xml", "image/jpeg", "application/pdf":
         f = formatters[kind].type_printers.get(figure.Figure)

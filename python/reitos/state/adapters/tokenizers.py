@@ -1,10 +1,15 @@
-"""Hugging Face's tokenizers. Each checkpoint of Transformers' Trainer has a file that it writes."""
+"""Hugging Face's tokenizers. Each checkpoint of Transformers' Trainer has a file that it writes.
+
+Stored states name restore_unigram() and set_unigram_state().
+"""
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from reitos.state.common import native_writes
+from reitos.state.objects import native_properties
 from reitos.state.objects.built_in import BuiltIn
 
 adapter = BuiltIn("tokenizers", tested="0.23")
@@ -14,3 +19,35 @@ FILES = adapter.patch("tokenizers.Tokenizer.save", "Announces the file, so that 
 @adapter.on_import("tokenizers")
 def announce_files(module: Any) -> None:
     native_writes.announce(FILES, module.Tokenizer, "save", native_writes.second_argument("path"))
+
+
+@adapter.exact_reducer("tokenizers.models.Unigram")
+def reduce_unigram(model: Any) -> tuple[Any, ...]:
+    return restore_unigram, (type(model), model.__getstate__(), native_properties.read(model))
+
+
+@adapter.exact_reducer("tokenizers.Tokenizer")
+def reduce_tokenizer(tokenizer: Any) -> Any:
+    reduced = tokenizer.__reduce_ex__(4)
+    model = tokenizer.model
+    if type(model).__name__ != "Unigram":
+        return reduced
+    function, arguments, text = reduced[:3]
+    return function, arguments, (text, native_properties.read(model)), None, None, set_unigram_state
+
+
+def _build_unigram(cls: type, fields: dict[str, Any], properties: dict[str, Any]) -> Any:
+    """Returns the model with its exact scores. The library's own JSON parser changes the last bit of some."""
+    model = cls(list(map(tuple, fields["vocab"])), fields["unk_id"], fields["byte_fallback"])
+    native_properties.assign(model, properties)
+    return model
+
+
+def restore_unigram(cls: type, text: bytes, properties: dict[str, Any]) -> Any:
+    return _build_unigram(cls, json.loads(text), properties)
+
+
+def set_unigram_state(tokenizer: Any, state: tuple[bytes, dict[str, Any]]) -> None:
+    text, properties = state
+    tokenizer.__setstate__(text)
+    tokenizer.model = _build_unigram(type(tokenizer.model), json.loads(text)["model"], properties)

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from reitos.state.common.reflection import is_a
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
 from reitos.state.frames import frame_reader
-from reitos.state.objects import by_attributes, findings, parts, round_trip
+from reitos.state.objects import by_attributes, findings, parts, round_trip, service_threads
 from reitos.state.objects.findings import Gap
 from reitos.state.objects.reachable import Reachable, is_users
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
 
 SHARED = queue.Queue, threading.Semaphore, threading.Event
-SERVICES = {"ipykernel", "IPython", "tornado", "zmq", "reitos", "tqdm", "debugpy", "_pydevd_bundle", "pydevd"}
 VISITS_MAX = 50_000  # objects, from all threads together
 FAILED = "unfinished work of a background thread returns as failed"
 NEW = vars(copyreg)["__newobj__"]
@@ -55,13 +54,15 @@ def _frames_from(frame: types.FrameType | None) -> Iterator[types.FrameType]:
 
 
 class Threads:
-    """What the other threads can reach now. The kernel's own do not count."""
+    """What the other threads can reach now. The kernel's own do not count, nor those that start again."""
 
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
         running = sys._current_frames()
         for thread in threading.enumerate():
+            if service_threads.returns_with_owner(thread):
+                continue
             if thread is not threading.current_thread() and thread.ident in running:
                 self._add(thread, list(_frames_from(running[thread.ident])))
         self._reachable.search()
@@ -71,7 +72,8 @@ class Threads:
         outermost = [module for module in modules if module != "threading"][-1:]
         if any(map(is_users, modules)):
             self._users.add(thread.name)
-        elif any(module.partition(".")[0] in SERVICES for module in (*outermost, type(thread).__module__)):
+        elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
+                 for module in (*outermost, type(thread).__module__)):
             return
         for frame in frames:
             self._reachable.add_code(frame.f_code, frame.f_globals, thread.name)

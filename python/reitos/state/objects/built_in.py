@@ -36,6 +36,7 @@ class Table:
 
 exact_reducers, completions, closed_tests, replacements = Table(), Table(), Table(), Table()
 trainers = Table()
+service_methods = Table()
 plain = Table()  # a class's name may be "*"
 resources: set[tuple[str, str]] = set()
 _savepoint_contexts: list[Callable[[], contextlib.AbstractContextManager[None]]] = []
@@ -66,6 +67,10 @@ class BuiltIn(Adapter):
         """The instances belong to the process and are not saved. `kind` is the reason that users read."""
         self._rule("refusal", classes)(lambda: kind)
         resources.update(name.rpartition(".")[::2] for name in classes)
+
+    def services(self, cls: str, *methods: str) -> None:
+        """Declares that a daemon thread which waits in one of these methods may start again from its top."""
+        service_methods.adding(self, (cls,))(lambda: methods)
 
     def closed_test(self, *classes: str) -> Callable[[Function], Function]:
         """Decorates a function that tells whether an instance is closed, and so has no state left."""

@@ -31,14 +31,14 @@ from reitos import _state
 from reitos.adapters import Unsaveable
 from reitos.patches.patching import Patch
 from reitos.state.common.reflection import is_a
-from reitos.state.objects import call_arguments, native_properties, substitutes
+from reitos.state.objects import call_arguments, findings, native_properties, substitutes
 from reitos.state.objects.call_arguments import Reducer, checked, reducers
 from reitos.state.objects.column_memory import Call
 from reitos.state.objects.round_trip import SCALARS
 from reitos.wording.stored_reasons import stored_reason
 
 CALLS_MAX = 100
-SECONDS_MAX = 30  # spent in an object's recorded calls; a restore would wait as long
+SECONDS_MAX = 30  # spent in an object's recorded calls; a restore would wait as long. Not for savepoints.
 NOTHING = "(?!)"
 
 Step = tuple[str, list[Any], dict[str, Any]]  # a function or method, and its arguments
@@ -98,7 +98,7 @@ class Journal:
         """What a save writes. Raises Unsaveable with the reason why a `kind` cannot be made from them."""
         if self.obstacle:
             raise refusal(kind, self.obstacle)
-        if self.seconds + more_seconds > SECONDS_MAX:
+        if self.seconds + more_seconds > SECONDS_MAX and not findings.are_wanted():
             raise refusal(kind, f"its calls took more than {SECONDS_MAX} s")
         try:
             return [(name, list(map(checked, args)), {key: checked(x) for key, x in named.items()})

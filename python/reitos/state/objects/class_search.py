@@ -6,6 +6,7 @@ follows the same path in a new process (baseline.resolve()). For the main thread
 
 from __future__ import annotations
 
+import collections
 import sys
 import types
 from collections.abc import Iterator
@@ -113,5 +114,6 @@ def is_created_by_import(cls: type) -> bool:
     if _package_of(cls) is None or not cls.__flags__ & HEAP or "<" in name:
         return False
     methods = [f for member in list(DICT(cls).values()) for f in pickling_code.functions_of(member)]
+    methods = [f for f in methods if f.__globals__ is not vars(collections)]  # namedtuple() renames its own
     return any(f.__qualname__ == f"{name}.{f.__code__.co_name}" and f.__code__.co_filename
                == f.__globals__.get("__file__") for f in methods)

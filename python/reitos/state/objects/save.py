@@ -10,6 +10,7 @@ import functools
 import importlib.metadata
 import re
 import sys
+import threading
 import types
 import weakref
 
@@ -59,6 +60,7 @@ from reitos.state.objects import (
     pickling_code,
     placeholders,
     reducers,
+    service_threads,
     shared_memory,
     standard_objects,
     substitutes,
@@ -180,6 +182,7 @@ class Handlers:
         """How one variable is written must not depend on the failures of others."""
         self.placeholders.begin(name == self.variable)
         findings.begin_variable(name)
+        service_threads.between_variables()
         if name != self.variable:
             self.variable, self.deferred = name, None
             self.fallbacks.clear()
@@ -250,6 +253,8 @@ class Handlers:
         if strategy[0] == BY_PLAIN and issubclass(tp, background_work.SHARED) and not strategy[3]:
             layout = by_attributes.Layout(tp, strategy[4] is not None)
             return BY_HANDLER, functools.partial(background_work.shared, self, layout)
+        if tp is threading.Condition:
+            return BY_HANDLER, functools.partial(service_threads.condition, by_attributes.Layout(tp, True))
         if strategy[0] == BY_REDUCE:
             self.annotated.add(id(tp))
         if kind := native_types.unverified_kind(tp):
@@ -280,6 +285,8 @@ class Handlers:
         if substitutes.is_finished_thread(v):
             args, attributes = (type(v), vars(v)["_name"]), substitutes.thread_attributes(v)
             return v, (AS_REDUCE, (substitutes.finished_thread, args, attributes or None))
+        if id(v) not in self.cuts and (how := service_threads.reduce(v)):
+            return v, how
         if (replace := built_in.inherited(built_in.replacements, type(v))) and (reduced := replace(v)):
             return v, (AS_REDUCE, reduced)
         if substitutes.is_finished_process(v):

@@ -78,7 +78,9 @@ def on_errors(shell):
     """What set_custom_exc() was given; it wraps the function."""
     if shell is not None and shell.custom_exceptions:
         inner = [c.cell_contents for c in getattr(shell.CustomTB, "__closure__", None) or ()]
-        yield ERRORS, (shell.custom_exceptions, next(f for f in inner if is_ours(f, shell.user_ns)))
+        handler = next((f for f in inner if is_ours(f, shell.user_ns)), None)
+        if handler is not None:  # a host such as Colab installs its own in each process
+            yield ERRORS, (shell.custom_exceptions, handler)
 
 
 def resolve(chain, namespace):

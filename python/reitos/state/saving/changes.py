@@ -19,13 +19,14 @@ from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.reflection import own_modules
 from reitos.state.common.restored import shown
 from reitos.state.common.timers import timers
-from reitos.state.objects import placeholders
+from reitos.state.objects import findings, placeholders, service_threads
 from reitos.state.process import library_state, modules, secret_values
 from reitos.state.pytorch import device_memory
 from reitos.state.saving.time_budget import Costs, SaveTooSlow
 from reitos.state.saving.watchdog import Watchdog
 
 ROUNDS = 4
+DISTURBANCES_MAX = 5  # encodings in which a library's thread has changed its objects
 FAILED_READS_MAX = 8  # of device memory in one save; each makes it start again
 OUTPUTS, OUTPUT = {"_", "__", "___", "Out", "_oh"}, re.compile(r"_\d+")  # are saved as _1, _2, ...
 
@@ -220,9 +221,15 @@ class Changes:
         """(report or None, info, names that are needed too)"""
         slow = self.slow.copy()
 
-        def attempt(refused):
+        def once(refused):
             self.slow = slow.copy()  # as in encode_within()
             return self.encode_once(names, ambient, fd, only, check, stop, patient, seconds, refused)
+
+        def attempt(refused):
+            for _ in range(DISTURBANCES_MAX):
+                with contextlib.suppress(service_threads.Disturbed), service_threads.held():
+                    return once(refused)
+            return once(refused)  # which refuses the threads
 
         for _ in range(FAILED_READS_MAX):
             with contextlib.suppress(device_memory.ReadFailed):
@@ -235,6 +242,7 @@ class Changes:
 
         def go():
             self.watchdog.raise_if_stopped()
+            service_threads.require_undisturbed()
             self.note_sizes(info, options["sizes"])
             if only is not None:
                 more.update(self.stale(info, only))
@@ -243,8 +251,9 @@ class Changes:
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
                    "lost": self.just_lost, "secrets": concealer.option(), "sizes": {},
-                   "changed": self.changed_buffers, "refused": refused,
-                   "slow_limits": (timers.slow_reducer_s, timers.slow_reducer_max_s)}
+                   "changed": self.changed_buffers, "refused": refused}
+        if not findings.are_wanted():  # a savepoint needs every object, and its schedule bounds the cost
+            options["slow_limits"] = timers.slow_reducer_s, timers.slow_reducer_max_s
         if self.streaming is not None:
             options["streaming"] = self.streaming
         if self.rewritten is not None:

@@ -1,0 +1,279 @@
+"""Saves a library's idle daemon thread, such as a tracker's sender, as its target and arguments.
+
+A *service* is a daemon thread that works for an object of a library, and waits in a service loop
+(service_loops.py). restored_threads.py starts it again. Its object must not change while it is encoded:
+
+1. Before the encoding, held() gives a thread that is at work some time to become idle.
+2. A thread that waits for an event, a queue or a condition is parked: if its wait times out, it goes on only
+   after the encoding. A notification still wakes it, so that a reducer can ask it to flush.
+3. A thread in time.sleep() cannot be parked. If it runs while its variable is written, or if a parked thread is
+   notified, require_undisturbed() raises Disturbed, and the caller encodes again.
+
+A thread that is no service, or stays at work, is refused like any other thread. For the main thread only.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import os
+import sys
+import threading
+import time
+import traceback
+import types
+import weakref
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from reitos.patches.patching import Patch
+from reitos.state.common.own_time import OwnTime
+from reitos.state.common.reflection import lookup
+from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How
+from reitos.state.common.timers import timers
+from reitos.state.frames import frame_reader
+from reitos.state.objects import built_in, by_attributes, findings, restored_threads, service_loops, substitutes
+from reitos.state.objects.attributes import instance_dict
+from reitos.state.objects.reachable import is_users
+
+KERNEL_PACKAGES = {"ipykernel", "IPython", "tornado", "zmq", "reitos", "tqdm", "debugpy", "_pydevd_bundle",
+                   "pydevd"}
+WAITING_FUNCTIONS = {("threading", "wait"), ("threading", "wait_for"), ("queue", "get")}
+WAKE = "_acquire_restore"  # the method that Condition.wait() calls first when it wakes
+POLL_S = 0.005
+AFTER_CELL_S = 0.05  # for a thread to become idle; the next cell may be waiting
+PARKED_MAX_S = 600
+
+PARKING = Patch("The condition for which a library's idle thread waits, during a save",
+                "Keeps the thread from changing its objects while they are saved.")
+
+
+class Disturbed(Exception):
+    """A service has run during the encoding, which must be repeated."""
+
+
+@dataclass
+class Service:
+    thread: threading.Thread
+    condition: Any = None  # None if the thread sleeps
+    waiter: object = None  # its entry among the condition's waiters
+    mark: int | None = None  # read_mark() at the start of the present variable
+    is_in_variable: bool = False
+    is_disturbed: bool = False
+
+    def read_mark(self) -> int | None:
+        """Returns a number that stays the same while the thread does not run, or None if it is at work."""
+        if self.condition is not None:
+            return 0 if self.waiter in self.condition._waiters else None
+        if _find_idle(self.thread) is None:
+            return None
+        assert self.thread.native_id is not None
+        try:  # Linux's ID for a thread's CPU clock; pthread_getcpuclockid() crashes once the thread has ended
+            return time.clock_gettime_ns(~self.thread.native_id << 3 | 6)
+        except OSError:
+            return None
+
+
+_held: dict[int, Service] = {}  # by id() of the thread
+_has_outlasted: weakref.WeakSet[threading.Thread] = weakref.WeakSet()  # not waited for until it is seen idle
+
+
+# ---- finding services ----
+
+
+def _owner(thread: threading.Thread) -> object:
+    target = vars(thread).get("_target")
+    return target.__self__ if type(target) is types.MethodType else thread
+
+
+def _function(thread: threading.Thread) -> types.FunctionType | None:
+    """Returns the function that the thread runs for an object. A module must start its own threads."""
+    function = lookup(type(thread), "run")
+    if function is threading.Thread.run:
+        function = vars(thread).get("_target")
+        if type(function) is types.MethodType:
+            function = function.__func__
+        elif not vars(thread).get("_args") and not getattr(function, "__closure__", None):
+            return None
+    return function if type(function) is types.FunctionType else None
+
+
+def _is_vouched_for(thread: threading.Thread, function: types.FunctionType) -> bool:
+    methods = built_in.inherited(built_in.service_methods, type(_owner(thread)))
+    return methods is not None and function.__name__ in methods()
+
+
+def _may_be_service(thread: threading.Thread) -> bool:
+    function = _function(thread) if thread.daemon else None
+    if function is None:
+        return False
+    module = str(function.__globals__.get("__name__"))
+    package = module.partition(".")[0]
+    if is_users(module) or package in KERNEL_PACKAGES or package in sys.stdlib_module_names:
+        return False
+    return _is_vouched_for(thread, function) or service_loops.find(function.__code__) is not None
+
+
+def _find_idle(thread: threading.Thread) -> Service | None:
+    """Returns the thread as a service if it waits between two pieces of work."""
+    function = _function(thread)
+    innermost = sys._current_frames().get(thread.ident or 0)
+    if function is None or innermost is None:
+        return None
+    for frame, _ in traceback.walk_stack(innermost):
+        if frame.f_code is _wake_later.__code__ and frame.f_back is not None:  # it is parked
+            innermost = frame.f_back
+    for frame, line in traceback.walk_stack(innermost):  # noqa: B007 - both are used below
+        if (frame.f_globals.get("__name__"), frame.f_code.co_name) not in WAITING_FUNCTIONS:
+            break
+    if frame.f_globals is function.__globals__ and _is_vouched_for(thread, function):
+        return _as_waiting(thread, innermost)
+    loop = service_loops.find(function.__code__)
+    if loop is None or frame.f_code is not function.__code__:
+        return None
+    if line not in loop.waits or not loop.has_first_values(frame):
+        return None
+    if frame is not innermost:
+        return _as_waiting(thread, innermost)
+    if service_loops.resolve(loop.waits[line].func, frame) is not time.sleep:
+        return None
+    return Service(thread)
+
+
+def _as_waiting(thread: threading.Thread, innermost: types.FrameType) -> Service | None:
+    if innermost.f_code is not threading.Condition.wait.__code__:
+        return None
+    variables = frame_reader.read_variables(innermost)
+    if "saved_state" not in variables:  # it has not released the lock yet
+        return None
+    service = Service(thread, variables["self"], variables["waiter"])
+    return None if service.read_mark() is None else service
+
+
+# ---- holding them ----
+
+
+def _park(condition: Any, stack: contextlib.ExitStack) -> None:
+    if isinstance(vars(condition).get(WAKE), functools.partial):  # it is parked already
+        return
+    is_over = threading.Event()
+    wake = getattr(condition, WAKE)
+    stack.callback(is_over.set)
+    if WAKE in vars(condition):
+        stack.callback(setattr, condition, WAKE, wake)
+    else:
+        stack.callback(delattr, condition, WAKE)
+    PARKING.replace(condition, WAKE, functools.partial(_wake_later, wake, is_over))
+
+
+def _wake_later(wake: Any, is_over: threading.Event, state: object) -> None:
+    """Delays the end of a wait that has timed out. It runs in the thread that has waited."""
+    service = None
+    if threading.current_thread().daemon:
+        service = _as_waiting(threading.current_thread(), sys._getframe(1))
+    deadline = time.monotonic() + PARKED_MAX_S
+    while service is not None and service.read_mark() is not None and time.monotonic() < deadline:
+        if is_over.wait(POLL_S):
+            break
+    wake(state)
+
+
+def _await_idle(thread: threading.Thread, patience: float) -> Service | None:
+    service = _find_idle(thread)
+    if service is None and thread not in _has_outlasted:
+        waited = OwnTime(2 * POLL_S)
+        while service is None and thread.is_alive() and waited.read() < patience:
+            time.sleep(POLL_S)
+            service = _find_idle(thread)
+    return service
+
+
+@contextlib.contextmanager
+def parked(is_savepoint: bool = True) -> Iterator[list[Service]]:
+    """Parks the services, and yields them. A savepoint does so before it notes the state of their files."""
+    services = []
+    with contextlib.ExitStack() as stack:
+        for thread in filter(_may_be_service, threading.enumerate()):
+            service = _await_idle(thread, timers.busy_thread_s if is_savepoint else AFTER_CELL_S)
+            if service is None:
+                if is_savepoint:
+                    _has_outlasted.add(thread)
+                continue
+            _has_outlasted.discard(thread)
+            services.append(service)
+            if service.condition is not None:
+                _park(service.condition, stack)
+        yield services
+
+
+@contextlib.contextmanager
+def held() -> Iterator[None]:
+    """Surrounds an encoding in which services are saved."""
+    with parked(findings.are_wanted()) as services:
+        _held.update((id(service.thread), service) for service in services)
+        try:
+            yield
+        finally:
+            _held.clear()
+
+
+def between_variables() -> None:
+    """Notes the services that have run while the encoder wrote the variable that holds them."""
+    for service in _held.values():
+        mark = service.read_mark()
+        if service.is_in_variable and (mark is None or mark != service.mark):
+            service.is_disturbed = True
+        service.mark = mark
+        service.is_in_variable = False
+
+
+def require_undisturbed() -> None:
+    """Raises Disturbed if the encoder, which has written all variables, may have seen half of a change."""
+    between_variables()
+    if any(service.is_disturbed for service in _held.values()):
+        raise Disturbed
+
+
+# ---- saving ----
+
+
+def returns_with_owner(thread: threading.Thread) -> bool:
+    """Returns whether the thread is saved along with the object that it works for."""
+    service = _held.get(id(thread))
+    if service is None:
+        return False
+    if service.condition is not None:
+        return True
+    return any(value is thread for value in list(instance_dict(_owner(thread)).values()))
+
+
+def reduce(thread: Any) -> How | None:
+    """Returns how to save an object, if it is a service or a restored one that has not started yet."""
+    if service := _held.get(id(thread)):
+        service.is_in_variable = True
+    elif not restored_threads.is_pending(thread):
+        return None
+    vars(thread).setdefault(restored_threads.IDENTITY, os.urandom(8).hex())
+    attributes = substitutes.thread_attributes(thread)
+    attributes.update((name, vars(thread).get(name)) for name in ("_target", "_args", "_kwargs"))
+    arguments = type(thread), thread.name
+    return AS_REDUCE, (restored_threads.new_thread, arguments, attributes, None, None, restored_threads.fill)
+
+
+def condition(layout: by_attributes.Layout, v: Any) -> How:
+    """Saves a condition with the services that wait for it, because nothing else may refer to them."""
+    services = [service for service in _held.values() if service.condition is v]
+    if not services:
+        return AS_FIELDS, *layout.fields(v)
+    for service in services:
+        service.is_in_variable = True
+    waiters = [service.waiter for service in services]
+    attributes = dict(vars(v))
+    wake = attributes.pop(WAKE).args[0]
+    if wake.__self__ is not v:  # that of a recursive lock
+        attributes[WAKE] = wake
+    attributes["_waiters"] = collections.deque(waiter for waiter in list(v._waiters) if waiter not in waiters)
+    attributes["_reitos_threads"] = [service.thread for service in services]
+    return AS_REDUCE, (restored_threads.new_condition, (), attributes)
