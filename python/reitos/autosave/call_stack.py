@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import functools
 import inspect
 import linecache
 import sys
@@ -18,11 +19,13 @@ from reitos.autosave import NotResumable, lightning_display
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.state.common import generated_code
 from reitos.state.common.host import Host
+from reitos.state.common.reflection import own_modules
 from reitos.state.frames import comprehensions, frame_reader
 from reitos.state.frames.code_map import CodeMap, loop_spans
 from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import entry_of
 from reitos.state.frames.syntax import NEXT_ITEM, Point, walk_scope
+from reitos.state.process import modules
 from reitos.wording import losses
 from reitos.wording.messages import message
 
@@ -36,6 +39,7 @@ OPAQUE_MODULES = ("reitos.", "IPython.", "ipykernel.", "tqdm.", "joblib.", "jax.
 ADAPTED_LOOP = "reitos.state.adapters.joblib", "call"  # written to be re-entered
 AROUND_RANKS = "reitos.state.pytorch.launcher_calls"  # likewise
 RANKS_PARENT = "reitos.script.children.parent", "call"
+SHELL_CALLS = ("ipykernel.zmqshell", "system_piped"), ("reitos.kernel.hosted_commands", "system")
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
 LAUNCHER_MODULES = "torch.multiprocessing.spawn", "torch.distributed.launcher.api"  # notebook_launcher's too
 # The obstacles which only say that the code was not between two iterations of a loop.
@@ -87,13 +91,26 @@ def is_library(code: types.CodeType) -> bool:
         ("/state/adapters/joblib.py", "/state/pytorch/launcher_calls.py"))
 
 
+@functools.lru_cache(4096)
+def is_checkout(module: str) -> bool:
+    """Returns whether a module is neither installed nor the user's own, as a toolkit on PYTHONPATH is."""
+    if module in own_modules or module.partition(".")[0] in sys.stdlib_module_names:
+        return False
+    return modules.source_folder(module) is not None and not modules.beside(module)
+
+
+def is_toolkit(frame: types.FrameType) -> bool:
+    """Returns whether the frame runs a library's code, whether that is installed or in a checkout."""
+    return is_library(frame.f_code) or is_checkout(str(frame.f_globals.get("__name__")))
+
+
 def _wait_for_children(frame: types.FrameType) -> str:
     module = str(frame.f_globals.get("__name__"))
     if (module, frame.f_code.co_name) == RANKS_PARENT:
         return FOR_SAVING_RANKS
     if module in LAUNCHER_MODULES:
         return FOR_RANKS
-    if (module, frame.f_code.co_name) == ("ipykernel.zmqshell", "system_piped"):
+    if (module, frame.f_code.co_name) in SHELL_CALLS:
         return FOR_COMMAND
     if module == "subprocess":
         return FOR_PROGRAM

@@ -9,16 +9,17 @@ from __future__ import annotations
 import ast
 import gc
 import sys
-import time
 import types
 import weakref
 from collections.abc import Iterator
 
 from reitos.analysis.names import codes
-from reitos.autosave.call_stack import Level, is_library
+from reitos.autosave.call_stack import Level, is_library, is_toolkit
+from reitos.state.common.own_time import unqueued_clock
 from reitos.state.common.reflection import is_a, own_modules
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import BEFORE, Body, number_of
+from reitos.state.process import modules
 from reitos.state.pytorch import autograd
 from reitos.state.saving.changes import package_of
 from reitos.state.saving.effects import Walk
@@ -29,12 +30,26 @@ ITEMS_MAX = 200  # of one container, from each end
 ABANDONED_S = 60  # a graph that has waited this long is taken to be a leftover, such as that of p.clone()
 
 
+def _is_uninstalled(package: str) -> bool:
+    """Returns whether the package is the user's own, or runs from a checkout."""
+    if package in own_modules:
+        return True
+    return package not in sys.stdlib_module_names and modules.source_folder(package) is not None
+
+
+def _may_differentiate_anything(frame: types.FrameType) -> bool:
+    """Returns whether all values of the frame count. A checkout's code that calls backward() is analysed."""
+    if is_library(frame.f_code):
+        return True
+    return is_toolkit(frame) and "backward" not in frame.f_code.co_names
+
+
 class Reach(Walk):
     """What a variable's code reads, and whether it may differentiate."""
 
     def __init__(self, value: object, namespace: dict[str, object]) -> None:
         super().__init__(namespace)
-        self.differentiates = package_of(value) in own_modules  # Walk does not enter modules
+        self.differentiates = _is_uninstalled(str(package_of(value)))  # Walk does not enter modules
         self.value(value)
 
     def code(self, code: types.CodeType) -> None:
@@ -109,7 +124,7 @@ class PendingGraphs:
         roots: list[object] = []
         differentiates = False
         for level in levels:
-            if is_library(level.frame.f_code):
+            if _may_differentiate_anything(level.frame):
                 variables = frame_reader.read_variables(level.frame)
                 roots += [variables[name] for name in level.live_variables() & variables.keys()]
                 roots += level.stack().values
@@ -132,7 +147,7 @@ class PendingGraphs:
         return [name for name in autograd.variables_with_live_graphs(namespace) if name in live]
 
     def _age(self, tensor: object) -> float:
-        key, table, now = id(tensor), self._first_seen, time.monotonic()
+        key, table, now = id(tensor), self._first_seen, unqueued_clock()
         if key not in table:
             table[key] = weakref.ref(tensor, lambda _: table.pop(key)), now
         return now - table[key][1]

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from types import CodeType
 from typing import Any
 
+from reitos.kernel.hosted_commands import HostedCommands
 from reitos.patches.patching import Patch
 from reitos.state.common.host import CompilationHooks, Host, Request, RunCommand, die_of_sigterm
 from reitos.state.common.notices import Notice
@@ -116,6 +117,8 @@ class KernelHost(Host):
         return self.ipython.compile is self._observed_compiler
 
     def intercept_commands(self, run: RunCommand) -> RunCommand | None:
+        if getattr(self.ipython.system, "__module__", None) != "ipykernel.zmqshell":
+            return HostedCommands(self.ipython, run)
         module = sys.modules.get("ipykernel.zmqshell")
         plain: RunCommand | None = getattr(module, "system", None)
         if plain is not None:

@@ -7,6 +7,7 @@ kernel_files = files(
   'first_request.py',
   'hidden_gpus.py',
   'guest_keeper.py',
+  'hosted_commands.py',
   'keeper.py',
   'kernel.py',
   'kernel_hooks.py',

@@ -15,6 +15,7 @@ import warnings
 from dataclasses import dataclass, field
 
 from reitos.script import invocation
+from reitos.script.installed_commands import Search
 from reitos.wording.messages import message
 
 TOKEN = re.compile(r"""(?P<skipped>[ \t]+|\\\n|\#.*)
@@ -45,6 +46,7 @@ class Part:
     overwrites: list[int] = field(default_factory=list)  # the ends of its `>` operators
     outputs: list[str] = field(default_factory=list)  # the files to which it is redirected
     is_piped: bool = False  # its input is the previous part's output
+    program: str = ""  # the name of the Python program that it starts
 
     @property
     def command(self) -> list[str]:
@@ -89,17 +91,18 @@ def _split(line: str) -> list[Part] | None:
     return parts
 
 
-def _find_program(words: list[str]) -> str:
+def _find_program(words: list[str], search: Search | None) -> str:
     """The name of the script or module that they start, or "" for a tool and for any other program."""
     name = os.path.basename(words[0]) if words else ""
     if name in RUNNERS and words[1:2] == ["run"]:
-        return next(filter(None, (_find_program(words[index:]) for index in range(2, len(words)))), "")
+        programs = (_find_program(words[index:], search) for index in range(2, len(words)))
+        return next(filter(None, programs), "")
     if name == "torchrun" or name == "accelerate" and words[1:2] == ["launch"]:
         return next((os.path.basename(word) for word in words if word.endswith(".py")), name)
     if name.endswith(".py"):
         return name
     if not PYTHON.fullmatch(name):
-        return ""
+        return name if name and search and search.is_program(words[0]) else ""
     try:
         called = invocation.parse(words[1:])
     except IndexError:  # an option lacks its value
@@ -119,13 +122,13 @@ def _is_repeatable(part: Part) -> bool:
 def _find_obstacle(parts: list[Part]) -> str:
     """`parts` end with the last program."""
     for part in parts[:-1]:
-        if part.outputs or not (_find_program(part.command) or _is_repeatable(part)):
+        if part.outputs or not (part.program or _is_repeatable(part)):
             return message("command-would-repeat", program=os.path.basename((part.command or [">"])[0]))
     if any(IGNORES_PATH.match(" ".join(part.command)) for part in parts):
         return message("command-ignores-pythonpath")
     if any(part.is_piped for part in parts):
         return message("command-reads-pipe")
-    if parts[-1].overwrites and sum(bool(_find_program(part.command)) for part in parts) > 1:
+    if parts[-1].overwrites and sum(bool(part.program) for part in parts) > 1:
         return message("command-overwrites-log")
     return ""
 
@@ -146,13 +149,26 @@ def plan(line: str) -> Plan | None:
         parts = _split(line) or []
     except ValueError:  # shlex does not know the quotes of a command substitution
         return None
-    found = [index for index, part in enumerate(parts) if _find_program(part.command)]
+    with_installed = _plan_parts(line, parts, Search())
+    if with_installed is None or not with_installed.obstacle:
+        return with_installed
+    # In `python train.py | colorize`, the second program must not cost the first its savepoints.
+    return _plan_parts(line, parts, None) or with_installed
+
+
+def _plan_parts(line: str, parts: list[Part], search: Search | None) -> Plan | None:
+    """Returns the plan. Without `search`, programs are recognized only by their names."""
+    for part in parts:
+        if search:
+            search.follow(part.words)
+        part.program = _find_program(part.command, search)
+    found = [index for index, part in enumerate(parts) if part.program]
     if not found:
         return None
     last = end = found[-1]
     while end + 1 < len(parts) and parts[end + 1].is_piped:
         end += 1
-    title = _find_program(parts[last].command)
+    title = parts[last].program
     pipeline = parts[last:end + 1]
     logs = [path for part in pipeline for path in part.outputs]
     logs += [word for part in pipeline if part.words[:1] == ["tee"] for word in part.words[1:]

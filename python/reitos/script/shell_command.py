@@ -18,6 +18,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -33,6 +34,7 @@ from reitos.autosave import service
 from reitos.autosave.position import RepeatedCommand
 from reitos.autosave.running_cell import RunningCell
 from reitos.ipython_api import UsageError
+from reitos.kernel.hosted_commands import HostedCommands
 from reitos.patches.patching import Patch
 from reitos.script import command_line, in_cell, job
 from reitos.script.children import runs
@@ -63,6 +65,12 @@ def _set_environment() -> None:
 
 FORK.install(os.register_at_fork, after_in_child=_set_environment,
              after_in_parent=lambda: _starting.pop(threading.get_ident(), None))
+
+
+def _with_exports(line: str) -> str:
+    """Moves the environment into the line, for a host that starts its shell without os.fork()."""
+    settings = [f"{name}={value}" for name, value in _starting.pop(threading.get_ident()).items()]
+    return f"export {shlex.join(settings)}; {line}"
 
 
 @dataclass
@@ -185,6 +193,8 @@ class Command:
                                              why=error)) from None
                 with cell.waiting(message("command-has-no-folder", why=error)):
                     return plainly(self._repeat.line)
+            if isinstance(plainly, HostedCommands):
+                line = _with_exports(line)
             attempt, obstacle = self._attempt, ""
             assert attempt is not None
             if not self._is_continued:
