@@ -70,7 +70,7 @@ class Boundaries:
                 known = self._watcher.get(level.frame)
                 if known is not None:
                     ready_at = known.ready_at
-                elif call_stack.is_library(level.frame.f_code):
+                elif call_stack.is_toolkit(level.frame):
                     ready_at = library_ready_at
                 if known is None or renews:
                     offsets = [offset for offset, point in level.map.boundaries.items()
@@ -84,7 +84,7 @@ class Boundaries:
     def _on_frame(self, frame: types.FrameType) -> None:
         code = frame.f_code
         if self._code.body_of(code) is None:
-            if frame.f_back not in self._watcher or call_stack.is_library(code) or code in self._called:
+            if frame.f_back not in self._watcher or call_stack.is_toolkit(frame) or code in self._called:
                 return
             self._called.add(code)  # examining every call would slow the cell down
         else:

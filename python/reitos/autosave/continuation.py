@@ -32,7 +32,7 @@ from reitos.autosave.position import Resumption, repeats_command, waits_for_comm
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave, quote_command
 from reitos.state.common import continue_options
-from reitos.state.objects import findings, generators
+from reitos.state.objects import findings, generators, restored_threads
 from reitos.state.pytorch import displaced, torch_options
 from reitos.state.restoring import placement, saved_locals
 from reitos.state.restoring.checkout import Checkout
@@ -349,6 +349,7 @@ class _Attempt:
         return work
 
 
+@restored_threads.deferred()
 def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, autosave: Autosave,
          cell: RunningCell, command: Command, corrections: Corrections) -> dict[str, float] | None:
     """Prepares `cell` to continue. Until it ends, a crash still restores the state before this call.

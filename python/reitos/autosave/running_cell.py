@@ -62,7 +62,7 @@ from reitos.state.daemon import sender
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.frames import definitions
 from reitos.state.frames.syntax import Body
-from reitos.state.objects import findings
+from reitos.state.objects import findings, service_threads
 from reitos.state.objects.built_in import libraries_held
 from reitos.state.objects.findings import Findings
 from reitos.state.process import ambient
@@ -598,7 +598,8 @@ class RunningCell:
         if self._exit is not None:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
                 sys.stdout.flush()
-        with self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving():
+        with (self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving(),
+              service_threads.parked()):
             try:
                 if frames is not None:
                     self.namespace[VARIABLE] = self._capture_progress(frames, where)

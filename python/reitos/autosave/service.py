@@ -63,8 +63,6 @@ SHOWN_PLAN = "reitos_shown_plan"  # likewise: the ID of the only plan that `--ap
 CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose edits may be unsaved
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
-MAY_START_PYTHON = re.compile(r"python|\.py\b|torchrun|accelerate")
-
 _active: RunningCell | None = None
 installed: Autosaver | None = None  # in a kernel
 child_programs: ChildPrograms | None = None  # set by the host
@@ -182,7 +180,7 @@ class Autosaver:
     def _run_command(self, line: str) -> int:
         """A kernel that moves between GPU jobs would leave the command's runs behind."""
         is_wanted = _active and runs_on(self._loop) and not self.observer and not self._saver.off
-        if child_programs is None or not is_wanted or not MAY_START_PYTHON.search(line):
+        if child_programs is None or not is_wanted:
             return self.run_plainly(line)
         assert _active is not None
         return child_programs.run_command(_active, sys._getframe(1), line, self.run_plainly)

@@ -25,7 +25,7 @@ from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell, Savepoint
 from reitos.state.common.visibility import is_hidden
-from reitos.state.objects import folder_walks
+from reitos.state.objects import folder_walks, restored_threads
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.background_check import BackgroundCheck
 from reitos.state.saving.cell_tracker import CellTracker
@@ -135,6 +135,7 @@ class CellStart:
         self._cells.silent = False
         self._final_save.catch_sigterm()
         self._autosave.on_cell_start(info)  # first, because it may replace the state
+        restored_threads.start()
         if runs_on(self._loop):
             self._outcome.on_cell_start(info)
         if self._changes.late is not None:

@@ -143,7 +143,7 @@ class Run:
                 return False
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
-                                  start_over=self._file.start_over)) from error
+                                  start_over=self._file.advise(error))) from error
         atexit.unregister(self._at_exit)
         self._file.remove()
         self._ending.await_store()
@@ -242,7 +242,7 @@ class Run:
             if self._is_step:
                 remedy = f"let the command start Python {saved}"
             sentences.append(message("script-needs-other-python", saved=saved, here=PYTHON, remedy=remedy))
-        choices = losses.join([*sentences, self._file.start_over], " ")
+        choices = losses.join([*sentences, self._file.advise(failure)], " ")
         return losses.join([failure, choices], ". ")
 
     def _show_plan(self, found: Autosave | None) -> NoReturn:
@@ -271,7 +271,7 @@ class Run:
             run_identity.note_earlier(self._file, bool(found))
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
-                                  start_over=self._file.start_over)) from error
+                                  start_over=self._file.advise(error))) from error
         if found and continue_options.AS_SAVED in continue_options.chosen():
             script.text = names.script_sources[1] = found.source
             script.remember_lines()

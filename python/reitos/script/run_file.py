@@ -17,10 +17,14 @@ from typing import Any
 from reitos.resources import job_values
 from reitos.script import Refused, job
 from reitos.script.source import Script
-from reitos.wording.messages import message
+from reitos.state.common import mark
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import NO_ANSWER
+from reitos.wording.messages import has_code, message, reason_of
 
 BYTES_MAX = 16 << 20
 LOCK_UNTIL_EXIT = 2  # a byte of the file; see script_store.c
+TIMEOUT_CODES = {"rank-absent", "rank-load-timeout", "rank-store-timeout", "launcher-unreachable"}
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 FIELDS = {"reitos_run": str, "script": str, "sha256": str, "arguments": list, "folder": str, "saved_on": str}
 
@@ -88,6 +92,16 @@ class RunFile:
     @property
     def start_over(self) -> str:
         return message("start-run-over", path=self.pattern)
+
+    def advise(self, failure: Exception | str) -> str:
+        """Returns what to do about an error or its message. A time-out is no reason to give up saved work."""
+        if isinstance(failure, Closed) or mark.given_up:
+            return message("try-run-again")
+        if isinstance(failure, Exception):
+            failure = reason_of(failure)
+        if has_code(failure, TIMEOUT_CODES) or NO_ANSWER in str(failure):
+            return message("try-run-again")
+        return self.start_over
 
     def require_same(self, script: Script) -> None:
         record, folder = self._record, os.getcwd()

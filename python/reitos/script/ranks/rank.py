@@ -215,7 +215,8 @@ class RankProcess:
             self._keeper.files.keep_logs_in(logs)
         holdings = self._exchange_holdings(holding, file)
         if holdings is None and (stock or holding.has_saved):
-            raise Refused(message("ranks-cannot-meet", why=self._obstacle, start_over=file.start_over))
+            advice = file.advise(self._obstacle)
+            raise Refused(message("ranks-cannot-meet", why=self._obstacle, start_over=advice))
         if holdings is None:
             outcomes.keep_only(self._program, [])
             report(message("ranks-unsaved", why=self._obstacle))
@@ -236,7 +237,7 @@ class RankProcess:
             if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
                 return None
         except NotResumable as error:
-            raise Refused(message("ranks-cannot-continue", why=error, start_over=file.start_over)) from error
+            raise Refused(message("ranks-cannot-continue", why=error, start_over=file.advise(error))) from error
         self._undo.kept_log = chosen.label["log"]
         process_groups.expect(chosen.label["groups"])
         found.name, found.is_earlier, found.previous, found.point = chosen.name, False, None, None

@@ -19,6 +19,7 @@ from reitos.state.common import native_files
 from reitos.state.common.restored import failures_in, missing_of
 from reitos.state.idling.restore_check import NO_GPU
 from reitos.state.idling.sandbox import Sandbox
+from reitos.state.objects import restored_threads
 from reitos.state.objects.fingerprint import Fingerprint
 from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import image_loader
@@ -54,6 +55,7 @@ def kernel_arguments(folder: str) -> list[str]:
 def restore(job: dict[str, Any], shell: Any) -> dict[str, Any]:
     notes: list[str] = []
     image, *packs = job["image"]
+    restored_threads.never_start()
     report = image_loader.load(image, shell.user_ns, shell, notes, packs=packs)
     values = shell.user_ns
     skipped = {path for paths in job["names"].values() for path in paths}

@@ -15,7 +15,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
-from reitos.state.objects import load_notes, substitutes
+from reitos.state.objects import load_notes, restored_threads, substitutes
 from reitos.state.restoring import saved_locals
 from reitos.state.restoring.detached_context import DetachedContext
 from reitos.state.restoring.global_reads import GlobalReads
@@ -147,6 +147,7 @@ class _Extraction:
     def finish(self, values: dict[str, Any]) -> Extracted:
         bound = {name: self._values[name] for name in sorted(self._globals) if name in self._values}
         import_submodules(bound, self.reads.paths)
+        restored_threads.start()
         notes = load_notes.take_notes({**bound, **values}) + self.notes_on_locals
         if failed := sorted(name for name in self._globals | self._applied if name in self._failures):
             reasons = abridged([f"{name} ({self._why_missing(name)})" for name in failed])

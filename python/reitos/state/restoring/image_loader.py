@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, Report
-from reitos.state.objects import load_notes
+from reitos.state.objects import load_notes, restored_threads
 from reitos.state.process import ambient, library_state, modules, packages, traits
 from reitos.state.pytorch import displaced
 from reitos.state.restoring import reloaded, starting_values
@@ -34,6 +34,7 @@ def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[i
     return bool(additions)
 
 
+@restored_threads.deferred()
 def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, notes: list[str] | None = None,
          into: dict[str, Any] | None = None, packs: Sequence[int] = (), changes: Any = None,
          stay: dict[str, Any] | None = None) -> Report:

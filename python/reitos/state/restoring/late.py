@@ -18,12 +18,12 @@ import time
 import types
 
 from reitos import _state
-from reitos.state.common import gate_interrupt
 from reitos.analysis.mentions import mentions
+from reitos.state.common import gate_interrupt
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import is_kernels
 from reitos.state.common.restored import CARRIED, Report
-from reitos.state.objects import load_notes
+from reitos.state.objects import load_notes, restored_threads
 from reitos.state.process import ambient, modules, packages
 from reitos.state.restoring import reloaded, starting_values
 from reitos.state.saving.changes import OUTPUT, reached
@@ -177,6 +177,7 @@ class Late:
                     self.finish()
             finally:
                 self.makers.discard(me)
+        restored_threads.start()
 
     def make(self, name, seconds=3600):
         """(value, why not, info); None when the time is up."""

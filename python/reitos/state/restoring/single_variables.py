@@ -14,7 +14,7 @@ from reitos import _state
 from reitos.state.common.restored import abridged, counted, missing_of
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
-from reitos.state.objects import load_notes
+from reitos.state.objects import load_notes, restored_threads
 from reitos.state.pytorch import displaced
 from reitos.state.restoring import extraction, global_reads, placement
 from reitos.state.restoring.checkout import Checkout
@@ -50,6 +50,7 @@ def _take_from_own(checkout: Checkout, image: list[int], version: int, head: int
                                               "live": live, "copied": separated})
     if others := [name for name in names if name not in report]:
         values.update(extraction.extract_locals(image, others, namespace, notes))
+    restored_threads.start()
     notes += load_notes.take_notes(values)
     for name in names:
         if name not in values:

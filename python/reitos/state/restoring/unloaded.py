@@ -26,7 +26,7 @@ from reitos.state.daemon.channel import Closed, close_all
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.mirror_status import MirrorStatus
 from reitos.state.daemon.save_queue import SaveQueue
-from reitos.state.objects import load_notes
+from reitos.state.objects import load_notes, restored_threads
 from reitos.state.process import library_state, modules
 from reitos.state.pytorch import device_memory, displaced
 from reitos.state.restoring import placement, reloaded
@@ -250,6 +250,7 @@ class Unloaded:
         # A variable that is absent from the report was erased with `%reitos forget`.
         source.reasons = {name: report[name][1] or why for name, why in source.reasons.items()
                           if name in report and name not in loaded}
+        restored_threads.start()
         notes += load_notes.take_notes() + placement.describe_waiting()
         loaded = [name for name in loaded if not library_state.is_entry(name)]
         if loaded:
