@@ -309,3 +309,41 @@ def test_files_packages_and_notices_when_the_store_dies_with_the_machine(machine
     shown = kernel.run("%reitos resume\nprint(best, open('scores.csv').read())")
     assert "pip install tiny==1.0" in shown and "0.9 0.9" in shown, shown
     assert kernel.run("%unload_ext reitos") == ""
+
+
+# A double of Colab's shell, which runs commands itself and has an exception handler.
+HOSTING = """
+import subprocess
+def install(shell):
+    def system(self, cmd):
+        child = subprocess.Popen(self.var_expand(cmd, depth=1), shell=True)
+        self.user_ns["_exit_code"] = child.wait(timeout=3600)
+    type(shell).system = system
+    shell.set_custom_exc((ImportError,), lambda *args, **options: None)
+"""
+INSTALLED_COMMAND = f"""#!{PYTHON}
+import os, sys, time, autosave_cues as cues
+for step in range(6):
+    cues.save_if(step == 2)
+    while step == 4 and "IS_FIRST" in os.environ:
+        time.sleep(0.05)
+    with open("rows", "a") as rows:
+        print(sys.argv[1], step, "IS_FIRST" in os.environ, file=rows)
+"""
+KILL_AFTER_SAVEPOINT = """import autosave_cues as cues
+from reitos.script.shell_command import Command
+Command._save = lambda *args, save=Command._save: (save(*args), cues.kill_now())"""
+
+
+def test_an_installed_command_continues_under_a_hosts_own_shell(machine):
+    first = f"exec({HOSTING + 'install(shell)'!r}, {{'shell': get_ipython(), '__name__': 'hosting'}})\n{LOAD}"
+    (machine.work / "fit").write_text(INSTALLED_COMMAND)
+    (machine.work / "fit").chmod(0o755)
+    kernel = machine.start(IS_FIRST="1")
+    kernel.run(first)
+    kernel.run(f"exec({KILL_AFTER_SAVEPOINT!r}, {{}})")
+    kernel.die_in("def train(name):\n    !./fit {name}\ntrain('{1}')")
+    kernel = machine.start()
+    kernel.run(first)
+    assert "hooks" not in kernel.run("%reitos continue")
+    assert (machine.work / "rows").read_text().splitlines() == [f"{{1}} {step} {step < 3}" for step in range(6)]

@@ -49,3 +49,19 @@ def test_script_that_cannot_take_a_savepoint(tmp_path, source, expected):
     (tmp_path / "code.py").touch()
     (tmp_path / "a.py").write_bytes(source)
     assert is_loop_free(plan(f"python -u {tmp_path}/a.py > log").script) == expected
+
+
+@pytest.mark.parametrize("head, is_python", [
+    ("#!/env/bin/python3.11\n", True), ("#!/usr/bin/env -S python3 -u\n", True),
+    ("#!/bin/sh\n'''exec' \"/my env/bin/python\" \"$0\" \"$@\"\n", True),
+    ("#!/bin/sh\npython a.py\n", False), ("#!/python/bin/perl\n", False), ("\x7fELF\0", False), ("", False)])
+def test_installed_command_is_known_by_its_first_line(tmp_path, monkeypatch, head, is_python):
+    for name in "fit", "pip", "conda":
+        (tmp_path / name).write_text(head)
+        (tmp_path / name).chmod(0o755)
+    for line in f"cd {tmp_path} && ./fit", f". {tmp_path}/activate; fit", f"PATH={tmp_path}:$PATH fit":
+        assert bool(plan(line)) == is_python
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert bool(plan("fit --epochs 3")) == is_python
+    assert plan("pip install fit; conda install fit; a\0b") is None
+    assert not plan("python train.py | fit").obstacle

@@ -1,0 +1,89 @@
+"""A library whose objects have daemon threads, for test_surroundings.py."""
+
+import collections
+import queue
+import threading
+import time
+
+current = None
+
+
+class Sender:
+    """Its thread runs the named method, which moves rows to `sent`."""
+
+    def __init__(self, method, keeps_thread=True):
+        self.stop = threading.Event()
+        self.changed = threading.Condition()
+        self.rows = queue.Queue()
+        self.sent = []
+        thread = threading.Thread(target=getattr(self, method), daemon=True, name=method)
+        self.thread = thread if keeps_thread else None
+        thread.start()
+
+    def log(self, row):
+        with self.changed:
+            self.rows.put(row)
+            self.changed.notify()
+
+    def finish(self):
+        self.rows.join()
+        return self.sent
+
+    def send(self, row):
+        self.sent.append(row)
+        self.rows.task_done()
+
+    def flush(self):
+        while not self.rows.empty():
+            self.send(self.rows.get())
+
+    def on_event(self):
+        while not self.stop.wait(0.01):
+            self.flush()
+
+    def on_queue(self):
+        rows = self.rows
+        while True:
+            self.send(rows.get())
+
+    def on_condition(self):
+        while True:
+            with self.changed:
+                while self.rows.empty():
+                    self.changed.wait()
+            self.flush()
+
+    def after_sleep(self):
+        while True:
+            self.flush()
+            time.sleep(1)
+
+    # Starting these again would give other results.
+
+    def counting(self):
+        count = 0
+        while True:
+            row = self.rows.get()
+            count += 1
+            self.send((count, row))
+
+    def resetting(self):
+        self.sent = []
+        while True:
+            self.send(self.rows.get())
+
+    def holding(self):
+        while True:
+            row = self.rows.get()
+            self.rows.task_done()
+            self.stop.wait()
+            self.sent.append(row)
+
+
+def init():
+    global current
+    current = Sender("on_event")
+
+
+def result():
+    return collections.namedtuple("Result", "loss")(1)
