@@ -32,7 +32,7 @@ from reitos.state.common import names, native_files
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import RUNNING_CELL, missing_of
 from reitos.state.idling import sandbox, scratch
-from reitos.state.objects import findings, open_files
+from reitos.state.objects import findings, open_files, restored_threads
 from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import image_loader
 from reitos.wording.messages import message, reason_of, to_record
@@ -126,6 +126,7 @@ def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
     sys.path[:] = job.path
     sys.argv[:] = job.argv
     ambient.begin()
+    restored_threads.never_start()
     open_files.reopening = open_files.Reopening(functools.partial(_locate, job))
     with findings.collecting() as found:
         with blame.watching():
