@@ -13,7 +13,7 @@ from variations import quick_and_extended
 QUICK = {
     "cell-settings": range(10),
     "script-settings": range(4),
-    "cell-code": range(8),
+    "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module
 }
 EXTENDED = [range(first, first + 50) for first in range(0, 1000, 50)]
