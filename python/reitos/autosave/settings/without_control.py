@@ -94,7 +94,10 @@ def _written_names(edit: Edit) -> set[str]:
     while more := {name for names, value in aliases if names & mutated
                    for each in ast.walk(value) for name in _names_in(each)} - mutated - {"self"}:
         mutated |= more
-    return assigned | mutated
+    # After `for row in group["weights"]`, writing to `row` also changes what others hold as `weights`.
+    keys = {each.slice.value for names, value in aliases if names & mutated for each in ast.walk(value)
+            if isinstance(each, ast.Subscript) and isinstance(each.slice, ast.Constant)}
+    return assigned | mutated | {key for key in keys if isinstance(key, str)}
 
 
 def _is_edited(write: Write, written: set[str]) -> bool:
