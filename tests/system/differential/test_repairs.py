@@ -12,7 +12,7 @@ from variations import quick_and_extended
 
 QUICK = {
     "cell-settings": range(10),
-    "script-settings": range(4),
+    "script-settings": (0, 1, 5, 6),  # 5 deletes a file that the old set-up needs
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module
 }

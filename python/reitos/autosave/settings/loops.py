@@ -124,7 +124,7 @@ class _Loops:
         counting = positions.CountingLoop(derivation, loop)
         if type(old) is not range or type(new) is not range or derivation.reads_stale(node):
             return not derivation.depends_on_edit(node) and counting.next_value(rest.start) == rest.start
-        if old == new:
+        if old == new and old.stop == new.stop:  # range(0, 12, 2) equals range(0, 11, 2)
             new = range(min(rest.start, old.start), rest.stop, rest.step) if rest.step > 0 else rest
         elif old.step != rest.step or len(range(rest.start, old.stop, old.step)) != len(rest):
             return not rest  # the expression no longer gives the range that is running
