@@ -31,6 +31,14 @@ def batching(loop, set_up="data = list(range(100, 112))\nsize = <<4|2>>"):
     return f"{set_up}\nlog = []\nfor epoch in range(2):\n    {loop}\n        save_if(len(log) == 1)\n"
 
 
+def splitting(seed, sample, label="0"):
+    return epochs(f"""import random
+def part(start, end):
+    chosen = random.Random({seed}).sample(range(101, 141), 40)[start:end]
+    return [{sample} for n in chosen], [{label} for n in chosen]
+train, test = part(0, 28), part(28, 40)""", "train[0][0]")
+
+
 HALVED = "list(map(len, log)) == [4] + [2] * 10 and sum(log, []) == data * 2"
 CALLBACKS = """
 class Count:
@@ -59,7 +67,14 @@ PLAIN = {
     "other-object": holder("a = {'n': 1}\nb = {'n': 2}\nc = {'use': <<a|b>>}", "c['use']['n'] * a['n']",
                            "c['use']"),
     "other-object-first": Case(epochs("both = [{'n': 1}, {'n': 2}]\nuse = both[<<0|1>>]", "use['n']"),
-                               "log == [1, 1, 2, 2] and both == [{'n': 1}, {'n': 2}] and use is both[1]"),
+                               "log == [1, 1, 2, 2] and both == [{'n': 1}, {'n': 2}] and use is both[1]", ["use"]),
+    "other-list": Case(epochs("both = [[], []]\nuse = both[<<0|1>>]", "use.append(epoch)"),
+                       "both == [[0, 1], [2, 3]]", ["use"]),
+    "exchanged-objects": Case(epochs(CALLBACKS + "both = [Count(model, 'a'), Count(model, 'b')]\n"
+                                     "use, idle = both[::<<1|-1>>]", "use()[:2]"),
+                              "log == [('a', 1), ('a', 2), ('b', 1), ('b', 2)]", ["use", "idle"]),
+    "equal-numbers": Case(epochs("size = <<1|2>>\na = {'batch_size': size}\nb = {'patience': <<1|2>>}", "size"),
+                          "log == [1, 1, 2, 2]", ["size", "b['patience']"]),
     "secret": Case(epochs("c = {'password': <<''|'hunter2'>>}", "len(c['password'])"), "log[-1] == 7"),
     "no-effect": Case(epochs("seed = <<1|2>>", "0"), "seed == 2", ["seed"], "not-read"),
     "callback-added": Case(epochs(CALLBACKS + "callbacks = [<<|Count(model, 'new'), >>Count(model, 'old')]",
@@ -128,6 +143,11 @@ loader.size = <<4|2>>"""), HALVED),
     "split-kept": Case(epochs(FILES % 0 + "mixed = random.Random(1).sample(files, len(files))\n"
                               "train, test = mixed[8:], mixed[:8]", "(set(train), set(test))"),
                        "log[-1] == (log[0][0] - {'f0'}, log[0][1]) != log[0]", codes="keeps-split"),
+    "split-rescaled": Case(splitting("1", "n / <<7|9.1>>"), "log[0] != log[-1]"),
+    "split-redrawn-rescaled": Case(splitting("<<1|2>>", "n / <<7|9.1>>"), REFUSED, codes="moves-split"),
+    "split-redrawn-labelled": Case(splitting("<<1|2>>", "f'<<a|b>>{n}'", "n % 3"), REFUSED,
+                                   codes="moves-split"),
+    "split-untraced": Case(splitting("1", "f'<<a|b>>{n}'"), "log[0] != log[-1]", codes="split-unknown"),
     "without-control": Case(epochs("data = [<<1|2>>] * 20\nweights = [0]\ndef step(w):\n    w[0] += data[0]",
                                    "step(weights)"), "weights == [6] and len(log) == 4", codes="undecided",
                             has_control=False),

@@ -2,7 +2,8 @@
 
 The two graphs are walked together, nearest objects first. Objects of one class in the same place are *paired*,
 and compared field by field. Each object has at most one partner, so a field that now refers to another of the
-program's objects is a difference of that field, and not of the object.
+program's objects is a difference of that field, and not of the object. If that field was the nearest,
+as in `use = both[0]`, the other places show the mistake, and the walk starts again without that pair.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from reitos.autosave.settings.outline import Form, Node, Outline
 from reitos.autosave.settings.scopes import Scopes
 
 CONTAINERS = list, dict, set  # their contents are replaced, so that all who hold them see the change
+WALKS_MAX = 4
+LIKENESS_DEPTH = 4  # levels of fields that tell two candidates for a pair apart
 DEFINITIONS = "builtins.function", "builtins.type", "builtins.staticmethod", "builtins.classmethod"
 
 
@@ -31,6 +34,7 @@ class Difference:
     number: int | None  # of the new value in the parcel
     is_in_place: bool = False  # the value stays the same object, and gets other contents
     changes_weights: bool = False  # it adds weights to the program, or removes some
+    is_switch: bool = False  # from one container that both set-ups have to another
 
 
 @dataclass
@@ -66,13 +70,53 @@ class _Comparison:
         self.old = reference.nodes
         self.new, self.values = outline.walk(scopes)
         self.result = Differences(reference)
+        self._mistaken: set[tuple[int, int]] = set()
+
+    def run(self) -> None:
+        for _ in range(WALKS_MAX):
+            self._walk()
+            mistaken = self._find_mistaken()
+            if not mistaken:
+                break
+            self._mistaken |= mistaken
+        for each in self.result.found:
+            old = self.old[each.holder].parts.get(each.key)
+            is_lost = _has_unpaired_weight(self.old, old, self.new_of)
+            each.changes_weights = is_lost or _has_unpaired_weight(self.new, each.number, self.old_of)
+            if old in self.new_of and each.number in self.old_of and not each.is_in_place:
+                each.is_switch = isinstance(self.values[each.number], CONTAINERS)
+
+    def _is_alike(self, old: int, new: int, depth: int = LIKENESS_DEPTH) -> bool:
+        before = self.old[old]
+        after = self.new[new]
+        if not before.equals(after) or before.parts.keys() != after.parts.keys():
+            return False
+        if not depth:
+            return True
+        return all(self._is_alike(part, after.parts[key], depth - 1) for key, part in before.parts.items())
+
+    def _find_mistaken(self) -> set[tuple[int, int]]:
+        """Returns the pairs of which both objects have a better partner in another place."""
+        for_old = dict(self._rivals)
+        for_new = {new: old for old, new in self._rivals}
+        mistaken = set()
+        for old, other_new in for_old.items():
+            new = self.new_of.get(old)
+            if new not in for_new:
+                continue
+            are_single = other_new not in self.old_of and for_new[new] not in self.new_of
+            if are_single or (self._is_alike(old, other_new) and not self._is_alike(old, new)):
+                mistaken.add((old, new))
+        return mistaken
+
+    def _walk(self) -> None:
+        self.result = Differences(self.result.reference)
         self.new_of = {0: 0}
         self.old_of = {0: 0}
         self._queue = collections.deque([(0, 0)])
         self._rearranged: list[tuple[int, int]] = []
         self._tuples: set[tuple[int, int]] = set()
-
-    def run(self) -> None:
+        self._rivals: list[tuple[int, int]] = []  # they share a place, but one has another partner
         while self._queue or self._rearranged:
             if not self._queue:  # last, since other paths tell best which item is which
                 self._pair_items(*self._rearranged.pop())
@@ -82,9 +126,6 @@ class _Comparison:
             after = self.new[new].parts
             for key in before | after:
                 self._compare(old, key, before.get(key), after.get(key))
-        for each in self.result.found:
-            is_lost = _has_unpaired_weight(self.old, self.old[each.holder].parts.get(each.key), self.new_of)
-            each.changes_weights = is_lost or _has_unpaired_weight(self.new, each.number, self.old_of)
 
     def _note(self, holder: int, key: fields.Key, old: int | None, new: int | None,
               is_in_place: bool = False) -> None:
@@ -105,8 +146,13 @@ class _Comparison:
 
     def _pair(self, old: int, new: int) -> bool:
         """Makes two nodes partners unless either has another. Returns whether they are partners."""
+        if self.new_of.get(old) == new:
+            return True
+        if (old, new) in self._mistaken:
+            return False
         if old in self.new_of or new in self.old_of:
-            return self.new_of.get(old) == new
+            self._rivals.append((old, new))
+            return False
         self.new_of[old] = new
         self.old_of[new] = old
         if self._is_rearranged(old, new):
@@ -148,7 +194,7 @@ class _Comparison:
         elif after.form is Form.PLAIN or isinstance(value, tuple):
             self._compare_immutable(holder, key, old, new, is_equal)
         elif is_equal:
-            if not self._pair(old, new) and after.parts:
+            if not self._pair(old, new) and (after.parts or isinstance(value, CONTAINERS)):
                 self._note(holder, key, old, new)
         else:
             is_in_place = isinstance(value, CONTAINERS) or before.form is after.form is Form.WEIGHT

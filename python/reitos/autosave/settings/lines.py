@@ -26,6 +26,8 @@ LINES_MAX = 30
 WIDTH = 80  # characters of a value
 HIDDEN = "(hidden)"
 UNSET = "(not set)"
+ABBREVIATIONS = {"lr": "learning rate", "lrs": "learning rate", "bs": "batch size", "wd": "weight decay"}
+FILLERS = {"n", "num", "max"}
 QUOTED = re.compile(r"""['"]([^'"]+)""")
 URL_SECRET = re.compile(r"://[^/\s]*@|[?&]\w*(token|key|sig|secret)\w*=", re.I)
 
@@ -52,15 +54,26 @@ def _rank(write: Write) -> tuple[bool, bool, int]:
     return is_obscure, not is_used, len(chain)
 
 
-def _is_separate(write: Write, first: Write) -> bool:
-    """Returns whether two fields with the same old and new value are different settings."""
-    if _rank(write)[0] or write.nodes[1].form is not Form.PLAIN:
+def _words(write: Write) -> set[str]:
+    """Returns the words in the last part of a field's name."""
+    name = "".join(re.findall(r"[^\W\d]\w*", naming.name_of(write.place))[-1:]).lower()
+    words = {word for part in name.split("_") for word in ABBREVIATIONS.get(part, part).split()}
+    return words - FILLERS or words
+
+
+def _is_separate(write: Write, group: list[Write]) -> bool:
+    """Returns whether a field may be another setting than those with the same old and new value."""
+    first = group[0]
+    if _rank(write)[0] or write.nodes[1].form is not Form.PLAIN or write.state is State.REFUSE:
         return False
-    if write.place.holder is first.place.holder:
+    if write.difference is None or type(write.value) is range:
+        return False
+    if any(write.place.holder is each.place.holder for each in group[:LINES_MAX]):
         return True
-    if kinds.is_a(write.place.holder, kinds.LOADER):
-        return kinds.is_a(first.place.holder, kinds.LOADER)
-    return type(write.value) is bool and write.field_name != first.field_name
+    if kinds.is_a(write.place.holder, kinds.LOADER) and kinds.is_a(first.place.holder, kinds.LOADER):
+        return True
+    fewer, more = sorted([_words(write), _words(first)], key=len)
+    return not fewer <= more
 
 
 def _topic(write: Write) -> tuple[object, ...]:
@@ -88,9 +101,9 @@ def _groups(writes: list[Write]) -> list[list[Write]]:
         is_implied |= write.place.key[0] == fields.SOURCE and write.state is State.RULE and any(
             type(group[0].value) is int for group in groups)
         shown = next((group for group in groups if group[0].state in (State.WRITE, State.RULE)), None)
-        if alike and not _is_separate(write, alike[0][0]):
-            near = [group for group in alike if naming.root_of(group[0].place) == naming.root_of(write.place)]
-            (near or alike)[0].append(write)
+        if same := [group for group in alike[:LINES_MAX] if not _is_separate(write, group)]:
+            near = [group for group in same if naming.root_of(group[0].place) == naming.root_of(write.place)]
+            (near or same)[0].append(write)
         elif is_implied and shown and write.state in (State.WRITE, State.RULE):
             shown.append(write)
         else:

@@ -24,7 +24,7 @@ def _locate(nodes: list[Node], saved: Scopes) -> tuple[Located, dict[int, Place]
     The libraries' frames come last, so that an object is found under the name that the user knows.
     """
     located: Located = collections.defaultdict(list)
-    lost = {}
+    lost: dict[int, Place] = {}
     seen = set()
     queue: collections.deque[tuple[int, Any, Place | None]] = collections.deque([(0, saved, None)])
     later: collections.deque[tuple[int, Any, Place | None]] = collections.deque()
@@ -39,7 +39,7 @@ def _locate(nodes: list[Node], saved: Scopes) -> tuple[Located, dict[int, Place]
                 continue
             found = present[key]
             if kinds.name_of(found) != nodes[part].kind:
-                lost[part] = Place(value, key, place)
+                lost.setdefault(part, Place(value, key, place))
             elif isinstance(found, tuple) or (part, id(found)) not in seen:  # a tuple is written in each place
                 seen.add((part, id(found)))
                 is_late = key[0] == fields.SOURCE or (type(found) is Frame and found.is_library)
@@ -83,6 +83,13 @@ class _Matcher:
         found = self._described[id(value)][1]
         return found.equals(node) and found.shape == node.shape
 
+    def _is_pending_switch(self, difference: Difference, saved: object) -> bool:
+        """Returns whether a switched field still has its old container, whatever the loop has put in it."""
+        if not difference.is_switch:
+            return False
+        old = self._differences.reference.nodes[difference.holder].parts[difference.key]
+        return {id(value) for value, _ in self.located.get(old, ())} == {id(saved)}
+
     def write_for(self, difference: Difference, place: Place) -> Write | None:
         """Returns None if there is nothing to do."""
         write = Write(place, place.get(), ABSENT, difference, is_in_place=difference.is_in_place)
@@ -90,6 +97,8 @@ class _Matcher:
             write.value = self._values.get(difference.number, ABSENT)
         if _is_needless(write):
             return None
+        if write.value is not ABSENT and self._is_pending_switch(difference, write.saved):
+            return write
         new = write.nodes[1]
         if new.form is not Form.OBJECT and self._matches(write.saved, difference.new):
             if type(write.saved) is not range:  # a running range may have forgotten its start

@@ -20,6 +20,7 @@ settings_files = files(
   'parcel.py',
   'passes.py',
   'positions.py',
+  'rescaled.py',
   'samples.py',
   'schedules.py',
   'scopes.py',

@@ -110,21 +110,29 @@ def from_frames(namespace: dict[str, Any], frames: Sequence[types.FrameType] = (
     return Scopes(namespace, functions, iterator)
 
 
+def _body_of_magic(node: ast.AST) -> str:
+    """Returns the code that a call such as that of `%%time` runs. The node may be the call's statement."""
+    call = getattr(node, "value", node)
+    if isinstance(call, ast.Call) and call.args:
+        return textwrap.dedent(str(getattr(call.args[-1], "value", "")))
+    return ""
+
+
 def _top_levels(namespace: dict[str, Any], position: Mapping[str, Any], source: str,
                 host: Host | None) -> Iterator[Frame]:
     for saved in position["top_levels"]:
         if "script" in saved:
-            source = saved["script"].get("text", "")
-        tree = sources.parse(host.to_python(source) if host else source)
+            tree = sources.parse(saved["script"].get("text", ""))
+        elif host:
+            tree = host.transform_tree(ast.parse(host.to_python(source)))
+        else:
+            tree = sources.parse(source)
         body = Body(tree.body if tree else [])
         frame = Frame(TOP_LEVEL, namespace, namespace, stack=saved["stack"])
         if saved["point"][1] < len(body.paths):
             frame.stand_at(body, saved["point"])
         yield frame
-        path = frame.path
-        source = ""
-        if path and isinstance(path[-1], ast.Call) and path[-1].args:  # a magic, whose body is the next level
-            source = textwrap.dedent(str(getattr(path[-1].args[-1], "value", "")))
+        source = _body_of_magic(frame.path[-1]) if frame.path else ""
 
 
 def from_function(saved: Mapping[str, Any]) -> Frame:

@@ -9,11 +9,10 @@ from __future__ import annotations
 import collections
 from typing import Any
 
-from reitos.autosave.settings import digests, kinds, outline, samples
+from reitos.autosave.settings import digests, kinds, outline, rescaled, samples
 from reitos.autosave.settings.edit import Edit, State, Write
+from reitos.autosave.settings.rescaled import Rows
 from reitos.wording.messages import message
-
-Rows = dict[Write, tuple[list[bytes], list[bytes]]]  # as the old and the new set-up have built them
 
 
 def _selections(edit: Edit) -> list[tuple[Any, Any]]:
@@ -151,6 +150,7 @@ def guard(edit: Edit) -> None:
     is_setting = all(len(rows[part][0]) <= 2 for part in parts)  # such as two rates that were exchanged
     if is_setting:
         _note_untraced(edit, writes)
+        rescaled.guard(rows, has_subsets=bool(_selections(edit)))
     elif not _keep_parts(edit, parts, rows):
         for part in parts:
             part.decide(State.REFUSE, message("setting-moves-split"))
