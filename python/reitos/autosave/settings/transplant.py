@@ -30,10 +30,17 @@ from reitos.wording.messages import message
 TRAINERS = transformers_trainer, lightning_trainer, keras_fit
 
 
-def _changes(differences: Differences, saved: Scopes) -> list[Change]:
-    edit = matching.match(differences, saved)
-    if differences.reference.is_savepoint:
-        without_control.restrict(edit)
+def _match(comparisons: list[Differences], saved: Scopes) -> Edit:
+    """Returns one edit for all comparisons, since the rules must move each pass and counter only once."""
+    edit, *others = (matching.match(each, saved) for each in comparisons)
+    if comparisons[0].reference.is_savepoint:
+        without_control.restrict(edit, *others)
+    else:
+        assert not others
+    return edit
+
+
+def _changes(edit: Edit) -> list[Change]:
     samples.trace(edit)
     splits.guard(edit)
     schedules.scale_rates(edit)
@@ -52,14 +59,19 @@ def _changes(differences: Differences, saved: Scopes) -> list[Change]:
     return lines.changes(edit)
 
 
-def draft(differences: Differences, saved: Scopes, plan: ChangePlan) -> None:
-    """Adds to the plan what the differences mean for the loaded savepoint."""
-    if not differences.found and not differences.unread:
-        return
+def find_changes(comparisons: list[Differences], saved: Scopes) -> list[Change]:
+    """Returns the lines for the differences from the savepoint, from the control, or both in that order."""
+    comparisons = [each for each in comparisons if each.found or each.unread]
+    if not comparisons:
+        return []
     try:
-        changes = _changes(differences, saved)
+        return _changes(_match(comparisons, saved))
     except Exception as error:  # the rules call the user's __len__(), and read libraries of any version
         note = message("setting-not-planned", why=f"{type(error).__name__}: {error}")
-        changes = [Change(Kind.SETTING, "settings", Verdict.REFUSED, note=note)]
-    for change in changes:
+        return [Change(Kind.SETTING, "settings", Verdict.REFUSED, note=note)]
+
+
+def draft(differences: Differences, saved: Scopes, plan: ChangePlan) -> None:
+    """Adds to the plan what the differences mean for the loaded savepoint."""
+    for change in find_changes([differences], saved):
         plan.add(change)

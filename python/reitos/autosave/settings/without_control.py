@@ -18,6 +18,7 @@ from reitos.state.frames import NotResumable, definitions
 from reitos.wording.messages import message
 
 DATA_HOLDERS = kinds.LOADER, "torch.Dataset", "keras.DataAdapter", "transformers.TrainingArguments"
+LEARNERS = *kinds.MODELS, *kinds.SCHEDULERS, "torch.Optimizer"
 MUTATORS = {"append", "appendleft", "extend", "insert", "pop", "popleft", "popitem", "remove", "clear", "sort",
             "reverse", "add", "discard", "update", "setdefault", "fill", "put", "subtract", "rotate"}
 MUTATING_FUNCTIONS = {"shuffle", "heappush", "heappop", "heapreplace", "heappushpop", "insort", "copyto", "at",
@@ -113,13 +114,35 @@ def _is_edited(write: Write, written: set[str]) -> bool:
     for place in reversed(chain):
         if kinds.is_a(place.holder, *DATA_HOLDERS):
             return write.field_name not in ("epoch", "_epoch", "generator")
-        if kinds.is_a(place.holder, *kinds.MODELS, *kinds.SCHEDULERS, "torch.Optimizer", "builtins.generator"):
+        if kinds.is_a(place.holder, *LEARNERS, "builtins.generator"):
             return False
     return not any(kinds.is_from_library(place.holder) or naming.is_library_frame(place.holder)
                    for place in chain)
 
 
-def restrict(edit: Edit) -> None:
+def _add_settings(edit: Edit, settings: Edit) -> None:
+    """Adds the writes of `settings`, except to fields that get a value already."""
+    writes = {(id(write.place.holder), write.place.key): write for write in edit.writes}
+    for write in settings.writes:
+        key = id(write.place.holder), write.place.key
+        if key not in writes:
+            edit.writes.append(write)
+        elif writes[key].state is State.DROP:
+            edit.writes[edit.writes.index(writes[key])] = write
+    edit.remarks += settings.remarks
+
+
+def _refuse_half_applied(edit: Edit, learned: list[Write]) -> None:
+    """Refuses a number that would change in a variable, but not in the optimizer or model that has a copy."""
+    copies = {(write.saved, write.value) for write in learned
+              if type(write.saved) is type(write.value) is float and write.is_within(*LEARNERS)}
+    for write in edit.having(State.WRITE):
+        if type(write.saved) is type(write.value) is float and (write.saved, write.value) in copies:
+            write.decide(State.REFUSE, message("setting-needs-old-files"))
+
+
+def restrict(edit: Edit, settings: Edit | None = None) -> None:
+    """Drops what may be the loop's work. `settings` comes from a control that has run with the new files."""
     written = _written_names(edit)
     learned = [write for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE)
                if not kinds.is_weight(write.saved) and not _is_edited(write, written)]
@@ -130,6 +153,10 @@ def restrict(edit: Edit) -> None:
         write.decide(State.DROP)
     for write in edit.having(State.WRITE):
         write.is_doubtful = True
+    if settings:
+        _add_settings(edit, settings)
+    learned = list(set(learned).intersection(edit.writes))
+    _refuse_half_applied(edit, learned)
     names = sorted({naming.root_of(write.place) for write in learned})
     if names:
         edit.remarks.append(Remark(abridged(names), message("setting-undecided")))

@@ -42,6 +42,17 @@ def new_environment(control: Outcome, edited: Outcome) -> Iterator[Change]:
                          is_in_effect=functools.partial(os.environ.items().__contains__, (name, value)))
 
 
+def not_repeated(control: Outcome, edited: Outcome) -> Iterator[Change]:
+    """Yields lines for the files and commands that the edit changes only in the scratch process."""
+    paths = [path for path, checksum in edited.written.items()
+             if control.written.get(path, checksum) != checksum and os.path.isfile(path)]
+    if paths:
+        yield Change(Kind.SETTING, abridged(sorted(map(shown, paths))), Verdict.CONFIRM,
+                     note=message("set-up-keeps-files"))
+    if edited.skipped - control.skipped and not control.failure:
+        yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-skips-programs"))
+
+
 def unread_inputs(names: list[str]) -> Iterator[Change]:
     """Yields a line for the changed files and variables that only the loop has read."""
     if names:

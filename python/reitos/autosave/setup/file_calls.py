@@ -1,8 +1,8 @@
 """Leads the file functions of Python, and the native ones of common libraries, through an Overlay.
 
 Each wrapper translates its paths, and calls the plain function. While it does so, the wrappers are off in its
-thread, so that the Overlay sees the real files. Other native code reads the real files, and Landlock fails its
-writes.
+thread, so that the Overlay sees the real files. Other native code reads the real files, and its writes fail
+(see scratch.py).
 """
 
 from __future__ import annotations
@@ -129,6 +129,10 @@ class FileCalls:
                     return plain(*args, **named)
                 return handle(path, lambda real: plain(*args[:index], real, *rest, **named), *rest, **named)
         return wrapper
+
+    def translated(self, plain: Function, translate: Callable[[str], str]) -> Function:
+        """Returns a wrapper that passes a function's first argument through a method of the Overlay."""
+        return self._wrap(plain, self._translating(translate))
 
     def _translating(self, translate: Callable[[str], str]) -> Function:
         return lambda path, call, *rest, **named: call(translate(path))

@@ -38,6 +38,7 @@ class Job:
     outputs: list[str]  # files that the saved run has written
     reference: bytes = b""  # the savepoint's pickled outline, in case the control lacks a saved file
     own_modules: list[str] = field(default_factory=list)  # they hide libraries of the same name
+    needs_protection: bool = True  # it does not run where native code could write the real files
 
 
 @dataclass
@@ -53,6 +54,8 @@ class Outcome:
     unread: list[str] = field(default_factory=list)  # the changed files and variables that it has not read
     folders: set[str] = field(default_factory=set)  # that it has created
     environment: dict[str, str] = field(default_factory=dict)  # the variables that it has set
+    written: dict[str, int] = field(default_factory=dict)  # a checksum of each file that it has written
+    skipped: set[str] = field(default_factory=set)  # the commands that it would have run
     sent: bytes = b""  # see lone_rank.py
     readings: Readings = field(default_factory=dict)
 

@@ -26,12 +26,14 @@ setup_files = files(
   'overlay.py',
   'pair.py',
   'program.py',
+  'read_only.py',
   'rerun.py',
   'route.py',
   'runners.py',
   'scratch.py',
   'session.py',
   'side_run.py',
+  'tensorflow_files.py',
 )
 foreach f : setup_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

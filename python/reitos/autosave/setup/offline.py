@@ -28,6 +28,14 @@ LOGINS = {"wandb": ["login"], "huggingface_hub._login": ["login", "notebook_logi
 OFFLINE = Patch("subprocess.Popen, os.system, socket.sendto, trackers' logins and stores; an audit hook",
                 "Only while a set-up runs again: keeps it from contacting anything.")
 
+skipped: set[str] = set()  # the commands that this process has not run
+
+
+def _skip(command: object) -> int:
+    """Notes a command, and returns the status of success."""
+    skipped.add(str(command))
+    return 0
+
 
 def _disable_wandb(wandb: Any) -> None:
     """Disables each run, because an argument of init() would override the environment."""
@@ -61,6 +69,7 @@ def _skip_programs(has_landlock: bool) -> None:
     def start_if_read(*args: Any, **named: Any) -> None:
         call = signature.bind(*args, **named)
         if call.arguments.get("stdout") != subprocess.PIPE:
+            _skip(call.arguments["args"])
             call.arguments.update(args="exit 0", shell=True, executable=None, cwd=None)
         elif not has_landlock:
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(call.arguments["args"]))
@@ -68,7 +77,7 @@ def _skip_programs(has_landlock: bool) -> None:
         start(*call.args, **call.kwargs)
 
     OFFLINE.replace(subprocess.Popen, "__init__", start_if_read)
-    OFFLINE.replace(os, "system", lambda command: 0)
+    OFFLINE.replace(os, "system", _skip)
 
 
 def _audit(folder: str, event: str, args: tuple[Any, ...]) -> None:

@@ -13,10 +13,13 @@ import errno
 import functools
 import os
 import shutil
+import zlib
+from collections.abc import Callable
 
 from reitos.autosave.inputs.changed import ChangedInputs
 
 COPY_BYTES_MAX = 256 << 20
+BLOCK_BYTES = 1 << 20
 UNTRANSLATED = "/dev/null/", "/dev/std", "/dev/fd/", "/dev/shm/torch_", "/dev/shm/pym-", "/proc/", "/sys/"
 
 _real_folder = functools.lru_cache(4096)(os.path.realpath)
@@ -24,6 +27,14 @@ _real_folder = functools.lru_cache(4096)(os.path.realpath)
 
 def _error(number: int, path: str) -> OSError:
     return OSError(number, os.strerror(number), path)
+
+
+def _checksum(path: str) -> int:
+    checksum = 0
+    with open(path, "rb") as file:
+        while block := file.read(BLOCK_BYTES):
+            checksum = zlib.crc32(block, checksum)
+    return checksum
 
 
 class Overlay:
@@ -152,6 +163,12 @@ class Overlay:
             return
         os.replace(self.to_change(source), self.to_create(target))
         self._hidden.add(source)
+
+    def checksums(self, is_wanted: Callable[[str], bool]) -> dict[str, int]:
+        """Returns a checksum for each wanted file that has its own contents in the view."""
+        paths = [os.path.join(folder, name) for folder, _, names in os.walk(self._upper) for name in names]
+        return {self.shown(path): _checksum(path) for path in paths
+                if os.path.isfile(path) and not os.path.islink(path) and is_wanted(self.shown(path))}
 
     def show_saved(self, inputs: ChangedInputs) -> None:
         """Gives files and folders their saved contents. An empty file stands for one that was deleted."""

@@ -10,6 +10,7 @@ import contextlib
 import os
 import pickle
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -35,18 +36,14 @@ from reitos.wording.messages import message
 
 READ_BY_PYTHON = ".yaml", ".yml", ".toml", ".ini", ".cfg", ".py"
 
+Draft = Callable[[], list[Change]]  # returns the changes to the savepoint's objects as they are at the call
+
 
 def _may_lack_input(inputs: ChangedInputs) -> bool:
     """Returns whether the control may be unable to see a file as it was."""
     if inputs.folders:
         return True
     return any(contents is None or not path.endswith(READ_BY_PYTHON) for path, contents in inputs.files.items())
-
-
-def _differ_in_earlier_cells(control: Program, edited: Program) -> bool:
-    if not isinstance(control, CellProgram) or not isinstance(edited, CellProgram):
-        return False
-    return [cell.source for cell in control.cells[:-1]] != [cell.source for cell in edited.cells[:-1]]
 
 
 class SetUp:
@@ -64,7 +61,7 @@ class SetUp:
         self._outputs = sorted(filter(is_result, (written or {}).get("signatures", ())))
 
     def draft_script(self) -> None:
-        """Calls draft() for this process's script, if its set-up or an input has changed."""
+        """Adds to the plan what an edit does to this process's script, or why that is unknown."""
         corrections = self._corrections
         if not self._inputs and not corrections.needs_setup:
             return
@@ -73,26 +70,27 @@ class SetUp:
         path = namespace["__file__"]
         name, *present = patches.start.argv  # loading the savepoint may have replaced sys.argv
         saved = present if self._inputs.arguments is None else self._inputs.arguments
-        self.draft(ScriptProgram(path, corrections.saved_source, [name, *saved], module),
-                   ScriptProgram(path, corrections.source, [name, *present], module))
-
-    def draft(self, control: Program, edited: Program) -> bool:
-        """Adds the effects of the edit to the plan, and returns True. Otherwise a line of the plan says why."""
         try:
-            self.compare(control, edited)
+            self.compare(ScriptProgram(path, corrections.saved_source, [name, *saved], module),
+                         ScriptProgram(path, corrections.source, [name, *present], module))
         except SetUpFailed as failure:
-            has_new_settings = self._inputs or _differ_in_earlier_cells(control, edited)
-            if has_new_settings or (failure.is_caused_by_edit and not self._is_accepted()):
-                note = message("set-up-failed", why=failure.why)
-                self._add([Change(Kind.SETTING, NAME, Verdict.REFUSED, note=note)])
-            else:
-                note = message("set-up-unchecked", why=failure.why)
-                self._add([Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)])
-            return False
-        return True
+            self._add([self._describe_failure(failure)])
 
-    def compare(self, control: Program, edited: Program) -> None:
-        """Does what draft() does, but raises SetUpFailed instead of adding a line about a failure."""
+    def _describe_failure(self, failure: SetUpFailed) -> Change:
+        why = failure.why
+        if not self._is_accepted():
+            if self._inputs or failure.is_caused_by_edit:
+                return Change(Kind.SETTING, NAME, Verdict.REFUSED, note=message("set-up-failed", why=why))
+            if self._corrections.edits_settings():
+                return Change(Kind.SETTING, NAME, Verdict.REFUSED, note=message("set-up-needed", why=why))
+        return Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-unchecked", why=why))
+
+    def compare(self, control: Program, edited: Program,
+                around_draft: Callable[[Draft], list[Change]] = lambda draft: draft()) -> None:
+        """Adds the effects of the edit to the plan. Raises SetUpFailed.
+
+        around_draft(draft) returns the lines for the savepoint's objects. It may call draft() several times.
+        """
         corrections = self._corrections
         host = self._checkout.host
         old = running_loops.frames_of(corrections.saved_position, corrections.saved_source, host)
@@ -101,16 +99,18 @@ class SetUp:
         work = Job(Side(control, route.find(old, outer), self._saved_inputs()),
                    Side(edited, route.find(new, outer)), environment.start["path"],
                    pair.choose_preload(list(self._inputs.environment)), devices.describe(), self._outputs,
-                   own_modules=list(modules.sums()))
+                   own_modules=list(modules.sums()),
+                   needs_protection=continue_options.UNPROTECTED not in continue_options.chosen())
         saved = self._saved_scopes(new, len(outer))
         if _may_lack_input(self._inputs):
             work.reference = pickle.dumps(outline.record(saved, is_savepoint=True))
         before, after = self._run(work)
 
-        changes = self._draft_settings(after, saved)
+        changes = around_draft(lambda: self._draft_settings(after, saved))
         changes += list(effects.outer_loops(running_loops.loops_of(new)[:len(outer)], changes))
         changes += effects.new_folders(before, after)
         changes += effects.new_environment(before, after)
+        changes += effects.not_repeated(before, after)
         corrections.set_up = SetUpResult(len(outer), has_changes=bool(changes))
         unread = set(before.unread).intersection(after.unread).difference(corrections.saved_modules)
         changes += effects.unread_inputs(sorted(unread))
@@ -162,15 +162,8 @@ class SetUp:
         return outcomes
 
     def _draft_settings(self, edited: Outcome, saved: scopes.Scopes) -> list[Change]:
-        """Returns the changes to the savepoint's objects. Of two references, the first has priority."""
-        changes: list[Change] = []
-        for pickled in edited.differences:
-            found = ChangePlan(self._plan.version, self._plan.place)
-            with self._corrections.previewing():
-                transplant.draft(pickle.loads(pickled), saved, found)  # noqa: S301
-            known = {change.name for change in changes}
-            changes += [change for change in found.changes if change.name not in known]
-        return changes
+        with self._corrections.previewing():
+            return transplant.find_changes(list(map(pickle.loads, edited.differences)), saved)
 
     def _is_accepted(self) -> bool:
         return not self._inputs and self._corrections.is_accepted_by_option()

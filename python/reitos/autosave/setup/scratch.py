@@ -20,13 +20,14 @@ import signal
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from reitos.autosave.setup import devices, job, offline, session
+from reitos.autosave.setup import devices, job, offline, read_only, session, tensorflow_files
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.job import Outcome
 from reitos.autosave.setup.limits import Limits
 from reitos.autosave.setup.lone_rank import LoneRank
 from reitos.autosave.setup.noise import Noise
 from reitos.autosave.setup.overlay import Overlay
+from reitos.autosave.setup.program import SetUpFailed
 from reitos.autosave.setup.side_run import SideRun, Surroundings
 from reitos.patches.patching import Patch
 from reitos.state.common import native_files
@@ -55,8 +56,12 @@ class Supervisor:
         native_files.is_trial = True
         os.environ["TMPDIR"] = self._files
         devices.hide()
-        offline.install(self._files, sandbox.apply_landlock(around.folder, sandbox.CONNECT_TCP))
+        has_landlock = sandbox.apply_landlock(around.folder, sandbox.CONNECT_TCP)
+        if not has_landlock and around.work.needs_protection and not read_only.apply(around.folder):
+            raise SetUpFailed(message("set-up-unprotected"))
+        offline.install(self._files, has_landlock)
         around.files.install()
+        tensorflow_files.install(around.files)
         around.noise.install()
         around.rank.install()
         Limits(self._stop_at_limit).install()
@@ -124,6 +129,8 @@ def main(folder: str, start_kernel: Callable[[list[str]], Any]) -> NoReturn:
         supervisor.isolate()
         supervisor.preload()
         supervisor.run()
+    except SetUpFailed as refusal:
+        job.write(folder, job.CONTROL, Outcome(to_record(refusal.why)))
     except Exception as error:  # noqa: BLE001 - a library's import may raise anything
         failure = message("set-up-raised", error=text_of(error), place="its start")
         job.write(folder, job.CONTROL, Outcome(to_record(failure)))

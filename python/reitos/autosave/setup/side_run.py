@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import re
 import sys
 import traceback
 import types
@@ -15,6 +16,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
+from reitos.autosave.checks.outputs import is_result
 from reitos.autosave.settings import differences, outline, scopes
 from reitos.autosave.setup import devices, job, offline, runners
 from reitos.autosave.setup.file_calls import FileCalls
@@ -30,6 +32,7 @@ from reitos.state.process import ambient
 from reitos.wording.messages import message, to_record
 
 LINE_WIDTH = 60
+LOGS = re.compile(r"\.log$|log\.txt$|/mlruns/|/mlflow\.db|/\.hydra/|/hparams\.yaml$")
 
 VARIABLES = Patch("os.environ.__getitem__", "Only while a set-up runs again: notes what it reads.")
 
@@ -56,6 +59,11 @@ def _place_in(stack: Iterable[tuple[types.FrameType, int]]) -> str:
         if line := traceback.FrameSummary(path, number, "").line:
             return f"line {number} (`{line[:LINE_WIDTH]}`)"
     return "its start"
+
+
+def _may_be_read_later(path: str) -> bool:
+    """Returns whether the saved run has this file too, and it is no log or tracker's store."""
+    return os.path.isfile(path) and is_result(path) and not LOGS.search(path)
 
 
 class SideRun:
@@ -134,6 +142,9 @@ class SideRun:
         outcome.lacks_input = any(map(os.path.getsize, filter(os.path.isfile, outcome.unread)))
         outcome.unread += [f"${name}" for name in inputs.environment if name not in self._variables_read]
         outcome.environment = dict(os.environ.items() - self._environment.items())
+        outcome.skipped = offline.skipped
+        with self._around.files.plainly():
+            outcome.written = self._around.files.overlay.checksums(_may_be_read_later)
         if self._control is None:
             outcome.outline = pickle.dumps(outline.record(state))
             return outcome
