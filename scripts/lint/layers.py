@@ -153,7 +153,7 @@ PYTHON_ALLOWED = {
     "autosave/checks": f"modules {STATE_BASE} autosave/files",
     "autosave/clocks": f"modules analysis {STATE_BASE}",
     "autosave/planning": f"modules {STATE_BASE}",
-    "autosave/settings": f"modules analysis {STATE_BASE} autosave/planning",
+    "autosave/settings": f"modules analysis {STATE_BASE} state/adapters autosave/planning",
     "autosave/inputs": f"modules {STATE_BASE} autosave/files autosave/checks autosave/planning",
     "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/planning",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge "

@@ -367,6 +367,16 @@ class Corrections:
         """Returns a context in which the corrected code's new functions, classes and imports exist."""
         return self._plan.previewing()
 
+    def edits_settings(self) -> bool:
+        """Returns whether a constant, a module's top level, or code that only the set-up runs was edited."""
+        plan = self._plan
+        if plan.constants:
+            return True
+        if any(depth == 0 and text not in plan.library_settings for text, depth in plan.late.items()):
+            return True
+        return any(text is not None and own_modules.may_change_set_up(path, text, lambda name: False)
+                   for path, text in self.saved_modules.items())
+
     def is_accepted_by_option(self) -> bool:
         """Returns whether `changed-code` or `changed-modules` stands for the user's consent to all edits."""
         chosen = continue_options.chosen()

@@ -23,8 +23,9 @@ from reitos.autosave.setup.notebook_flow import Flow
 from reitos.autosave.setup.notebook_program import Amendments
 from reitos.autosave.setup.notebook_replay import Replay
 from reitos.autosave.setup.notebook_review import Review
-from reitos.autosave.setup.notebook_settings import SetUpAfterMerge, find_fields
+from reitos.autosave.setup.notebook_settings import AfterMerge, find_fields
 from reitos.autosave.setup.program import SetUpFailed
+from reitos.autosave.setup.rerun import SetUp
 from reitos.state.common.restored import abridged
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message
@@ -75,13 +76,12 @@ class NotebookRerun:
         is_reproducible = bool(inputs or modules) and None not in old
         if review.rereads and not is_reproducible:  # only the stored version has what the old files gave
             of_control = replay.choose(outdated, review.entry.words())
-        set_up = SetUpAfterMerge(self._checkout, self._corrections, inputs, self._plan, self._written)
-        set_up.merged = list(find_fields(outcome.kept, review.namespace))
-        set_up.kept = {change.path for change in outcome.kept}
-        set_up.is_in_use = review.reaches_running_pass()
+        set_up = SetUp(self._checkout, self._corrections, inputs, self._plan, self._written)
+        merge = AfterMerge(list(find_fields(outcome.kept, review.namespace)),
+                           {change.path for change in outcome.kept}, review.reaches_running_pass())
         with self._own_cell_amended() as code:
             set_up.compare(replay.program(review.control, of_control, code.saved_source, stored),
-                           replay.program(review.flow.cells, chosen, code.source, stored))
+                           replay.program(review.flow.cells, chosen, code.source, stored), merge.around_draft)
 
     @contextlib.contextmanager
     def _own_cell_amended(self) -> Iterator[Corrections]:

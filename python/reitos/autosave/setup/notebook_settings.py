@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from reitos.autosave.merge import values
 from reitos.autosave.merge.outcome import LAST_KEY, Kept, variable_in
 from reitos.autosave.planning.changes import Change
 from reitos.autosave.settings import kinds
-from reitos.autosave.settings.scopes import Scopes
-from reitos.autosave.setup.job import Outcome
-from reitos.autosave.setup.rerun import SetUp
+from reitos.autosave.setup.rerun import Draft
 from reitos.wording.losses import code_of
 
 
@@ -54,25 +53,26 @@ def find_fields(kept: list[Kept], namespace: dict[str, Any]) -> Iterator[MergedF
                 yield MergedField(holder, last[0].strip(".[']"), change)
 
 
-class SetUpAfterMerge(SetUp):
-    """Set the attributes before calling compare()."""
+@dataclass
+class AfterMerge:
+    """Pass around_draft() to SetUp.compare()."""
 
-    merged: Sequence[MergedField] = ()
-    kept: Collection[str] = ()  # the paths of all merged changes
-    is_in_use = False  # the pass under way has read a changed value
+    merged: Sequence[MergedField]
+    kept: Collection[str]  # the paths of all merged changes
+    is_in_use: bool  # the pass under way has read a changed value
 
-    def _draft(self, edited: Outcome, saved: Scopes) -> list[Change]:
+    def _draft(self, draft: Draft) -> list[Change]:
         """Returns the lines of the rules, except those that take a merged object for a change by the loop."""
-        return [change for change in super()._draft_settings(edited, saved)
+        return [change for change in draft()
                 if change.name not in self.kept or code_of(change.note) != "setting-kept"]
 
-    def _draft_settings(self, edited: Outcome, saved: Scopes) -> list[Change]:
+    def around_draft(self, draft: Draft) -> list[Change]:
         if not self.is_in_use and not any(field.is_of_library() for field in self.merged):
-            changes = self._draft(edited, saved)
+            changes = self._draft(draft)
             if not changes or not self.merged:
                 return changes
         with contextlib.ExitStack() as merge_again:
             for field in reversed(self.merged):
                 merge_again.callback(field.put, field.change.new)
                 field.put(field.change.old)
-            return self._draft(edited, saved)
+            return self._draft(draft)

@@ -225,6 +225,20 @@ def restore_dataset(kind: str, exported: bytes, spec: Any, seeds: dict[str, Seed
     return _class_named(kind)(variant, spec)
 
 
+def graph_of(dataset: Any) -> Any:
+    """Returns a copy of the data set's GraphDef, in which each node follows its inputs."""
+    return _parse(_export(dataset._variant_tensor))
+
+
+def with_graph(dataset: Any, graph: Any) -> Any:
+    """Returns a data set for a changed result of graph_of(). It shares the old one's seed generators."""
+    seeds = {name: _seeds[name] for _, name in _handles(graph) if name in _seeds}
+    new = restore_dataset(type(dataset).__name__, graph.SerializeToString(), dataset.element_spec, seeds,
+                          variable="", loss="")
+    vars(new).update({name: value for name, value in vars(dataset).items() if not name.startswith("_")})
+    return new
+
+
 def reduce_iterator(iterator: Any) -> tuple[Any, ...]:
     if not hasattr(iterator, "_dataset"):
         raise Unsaveable(stored_reason("unsaved-traced-iterator"))
