@@ -10,9 +10,10 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
+import sys
 from collections.abc import Collection, Iterable, Iterator
 
-from reitos.autosave.files import databases
+from reitos.autosave.files import databases, module_files
 from reitos.autosave.files.nodes import inode_of
 from reitos.autosave.files.reach import Reach, searchable
 from reitos.autosave.files.records import ARGUMENT, CONTENTS, IGNORED, UNSEEN_WRITER, Changes
@@ -80,6 +81,14 @@ def changed_between(start_ns: int, end_ns: int, paths: Iterable[str], limit: int
                 yield entry.path
 
 
+def _program_files() -> set[str]:
+    """Returns the script and the user's modules. An edit just after a crash seems to lie within the run."""
+    paths = [path for _, path in module_files.imported()]
+    paths.append(str(getattr(sys.modules.get("__main__"), "__file__", "")))
+    return {os.path.realpath(path) for path in paths
+            if path.endswith(".py") and module_files.is_users_code(path)}
+
+
 class Search:
     """mentioned: paths in the cell's code and variables. ours: a folder to leave out."""
 
@@ -103,6 +112,8 @@ class Search:
                     if self._changes.was_running(os.stat(folder).st_mtime_ns):
                         found.add(folder)
         found.update(path for path in changed if not reach.excludes(path))
+        if found:
+            found -= _program_files()
         return dict.fromkeys(sorted(found), UNSEEN_WRITER)
 
     def _reach(self) -> Reach:
