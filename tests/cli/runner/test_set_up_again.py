@@ -133,6 +133,48 @@ def test_failing_set_up_is_refused_and_the_saved_code_still_continues(project):
     assert project.finish("as-saved").out == "[64, 64, 64, 64]\n64 old\n"
 
 
+def test_constant_is_refused_if_the_set_up_cannot_run(project):
+    project.start(CLASSES + "import ctypes\nassert ctypes.CDLL(None).creat(b'native', 0o600) > 0\n"
+                  "SIZE = 64\nbatches = Batches(SIZE)" + LOOP)
+    project.edit("64", "32")
+    line = project.plan()["the set-up"]
+    assert line.startswith("refused") and "set-up-needed" in line
+    assert project.finish("changed-code").out == "[64, 64, 64, 64]\n"
+
+
+def test_plan_names_files_and_commands_that_keep_the_old_setting(project):
+    project.start(CLASSES + "import os, pathlib\nSIZE = 64\npathlib.Path('made.txt').write_text(str(SIZE))\n"
+                  "os.system(f'true {SIZE}')\nbatches = Batches(SIZE)" + LOOP)
+    project.edit("64", "32")
+    plan = project.plan()
+    assert "set-up-keeps-files" in plan["made.txt"]
+    assert "set-up-skips-programs" in plan["the set-up"]
+
+
+LARGE_FILE = """
+import pathlib
+data = [int(word) for word in pathlib.Path("data.bin").read_text().split()]
+batches = Batches(4)
+lr = 8.0
+seen = []
+for start in range(0, len(data), batches.size):
+    seen.append(data[start:start + batches.size])
+    lr /= 2
+    save_if(start == 0); kill_if(start == 4)
+print(seen, lr)
+"""
+
+
+@pytest.mark.extended
+def test_file_that_was_not_kept_changes_together_with_settings(project):
+    (project.work / "data.bin").write_text("1 2 3 4 5 6 7 8" + " " * (20 << 20))
+    project.start(CLASSES + LARGE_FILE)
+    project.edit("7", "70", "data.bin")
+    project.edit("Batches(4)\nlr = 8.0", "Batches(2)\nlr = 16.0")
+    assert "set-up-input-not-kept" in project.plan()["the set-up"]
+    assert project.finish("apply").out == "[[1, 2, 3, 4], [5, 6], [70, 8]] 2.0\n"
+
+
 FOLDS = """
 import functools, sys
 def logged(function):
@@ -216,3 +258,14 @@ def test_hydra_takes_an_override_and_an_edited_file(project):
     project.edit("60", "30", "config.yaml")
     assert project.finish("apply", "hydra.job.chdir=True", "extra=2").out == "[64, 64, 32, 32]\n30\n"
     assert len(list(project.work.glob("outputs/*/*"))) == 1
+
+
+@pytest.mark.extended
+def test_omegaconf_takes_new_keys_items_and_interpolated_values(project):
+    [packages] = (REPO / "build/venv-launchers").glob("lib/*/site-packages")
+    project.cli.env["PYTHONPATH"] += os.pathsep + str(packages)
+    (project.work / "config.yaml").write_text("base: 64\nsteps: [1]\ndata:\n  size: ${base}\n")
+    project.start(CLASSES + "from omegaconf import OmegaConf\nconfig = OmegaConf.load('config.yaml')\n"
+                  "batches = config.data" + LOOP + "print(config.steps, config.more)")
+    project.edit("64\nsteps: [1]", "32\nsteps: [2, 3]\nmore: ${data.size}", "config.yaml")
+    assert project.finish("apply").out == "[64, 64, 32, 32]\n[2, 3] 32\n"

@@ -341,8 +341,9 @@ def keras(backend, options="batch_size=4, epochs=3", rate="1.0", monitor="'val_l
 import os
 os.environ["KERAS_BACKEND"] = {backend!r}
 import keras, numpy
-log = []
+log, evaluated = [], []
 class Cue(keras.callbacks.Callback):
+    def on_test_batch_end(self, batch, logs=None): evaluated.append(batch)
     def on_train_batch_end(self, batch, logs=None):
         log.append(batch)
         save_if(len(log) == 9)
@@ -368,4 +369,14 @@ def keras_cases(backend):
     }
 
 
-KERAS = keras_cases("torch") | keras_cases("jax")
+PIPELINE = """import tensorflow as tf
+rows = tf.data.Dataset.from_tensor_slices((x, x[:, :1])).shuffle(<<32|16>>).map(lambda a, b: (a, 2 * b))
+rows = rows.batch(<<4|2>>).prefetch(2)
+model.fit(rows"""
+KERAS = keras_cases("torch") | keras_cases("jax") | {
+    "tensorflow-batch": Case(keras("tensorflow", "batch_size=<<4|2>>, validation_batch_size=<<8|3>>, epochs=3"),
+                             "weights == [-3] * 24 and len(log) == 27 and len(evaluated) == 3 + 8 + 8",
+                             ["batch_size", "validation_batch_size"]),
+    "tensorflow-pipeline": Case(keras("tensorflow", "epochs=3").replace("model.fit(x, x[:, :1]", PIPELINE),
+                                "weights == [-3] * 24 and len(log) == 24", ["rows"]),
+}

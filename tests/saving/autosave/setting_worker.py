@@ -154,7 +154,8 @@ def check(name, case):
         record = str(report.as_record(plan))
         assert all(f"setting-{code}" in record for code in case.codes.split()), record
         assert "hunter2" not in record and "setting-not-planned" not in record
-        assert case.lines is None or sorted(change.name for change in plan.changes) == sorted(case.lines)
+        names = sorted(change.name for change in plan.changes)
+        assert case.lines is None or names == sorted(case.lines), names
         assert plan.has(Verdict.REFUSED) == (case.result == setting_programs.REFUSED)
         if plan.has(Verdict.REFUSED):
             return

@@ -21,6 +21,7 @@ from reitos.autosave.setup.route import Route, Step
 from reitos.state.process import ambient
 from reitos.wording.losses import code_of
 
+pair.START = pair.START.replace("scratch.main", os.environ["SIMULATION"] + "\\nscratch.main")
 text = sys.argv[1] + "\\nfor _ in range(1): pass"
 loop = len(ast.parse(text).body)
 route = Route([Step("<module>", "", ("next item", loop))], loop)
@@ -101,8 +102,9 @@ while True:
 """
 
 
-def run_pair(folder, script, *preload):
-    env = {**os.environ, "PYTHONPATH": str(REPO / "build/python"), "HF_HOME": str(folder / "cache")}
+def run_pair(folder, script, *preload, simulation=""):
+    env = {**os.environ, "PYTHONPATH": str(REPO / "build/python"), "HF_HOME": str(folder / "cache"),
+           "SIMULATION": simulation}
     done = subprocess.run([ML_PYTHON, "-c", DRIVER, script, *preload], cwd=folder, env=env, text=True,
                           stdout=subprocess.PIPE, timeout=scaled(800), check=True)
     assert not list(folder.iterdir())
@@ -127,3 +129,24 @@ def test_rank_runs_alone_but_must_send_the_same(tmp_path):
 def test_earlier_training_is_not_repeated(tmp_path):
     said = run_pair(tmp_path, EARLIER_PHASE)
     assert said.startswith("set-up-trains"), said
+
+
+NO_LANDLOCK = "scratch.sandbox.apply_landlock = lambda *_: False\n"  # these simulate older systems
+NO_NAMESPACES = "scratch.read_only.apply = lambda _: False\n"
+NATIVE_WRITER = """
+import ctypes, multiprocessing
+ctypes.CDLL(None).creat(b"native", 0o600)
+open("plain", "w").close()
+multiprocessing.Lock()
+"""
+
+
+def test_native_code_writes_nothing_without_landlock(tmp_path):
+    if subprocess.run(["unshare", "--map-root-user", "--mount", "true"], check=False).returncode:
+        pytest.skip("this system forbids user namespaces")
+    assert run_pair(tmp_path, NATIVE_WRITER, simulation=NO_LANDLOCK) == "differences: []"
+
+
+def test_set_up_does_not_start_without_any_protection(tmp_path):
+    said = run_pair(tmp_path, NATIVE_WRITER, simulation=NO_LANDLOCK + NO_NAMESPACES)
+    assert said.startswith("set-up-unprotected"), said

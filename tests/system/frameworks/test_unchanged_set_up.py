@@ -40,7 +40,7 @@ def cli():
 
 
 @pytest.mark.extended
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(scaled(1500))
 @pytest.mark.parametrize(("framework", "run"), RUNS)
 def test_plan_has_no_noise(cli, framework, run):
     libraries = install_cues(cli.home)
@@ -50,8 +50,8 @@ def test_plan_has_no_noise(cli, framework, run):
     text = "\n".join([IMPORTS, CUES, framework.setup, run.code, framework.training])
     script = cli.work / "train.py"
     script.write_text(f"witness = list('a')\n{text}")  # its line shows that the set-up has run
-    cli("run", "train.py", "--resume", rc=-signal.SIGKILL)
+    cli("run", "train.py", "--resume", rc=-signal.SIGKILL, timeout=scaled(500))
     script.write_text(f"witness = list('b')\n{text}")
-    shown = cli("run", "train.py", "--resume", "--dry-run", "--json", timeout=scaled(400))
+    shown = cli("run", "train.py", "--resume", "--dry-run", "--json", timeout=scaled(900))
     changes = json.loads(shown.out)["changes"]
     assert [change["name"] for change in changes if change["kind"] != "code"] == ["witness"], changes

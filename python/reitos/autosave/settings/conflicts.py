@@ -64,7 +64,7 @@ def settle(edit: Edit) -> None:
 
 
 def refuse_unwritable(edit: Edit) -> None:
-    """Refuses what is built into an iterator or a pipeline."""
+    """Refuses what is built into an iterator."""
     filled = {id(write.value) for write in edit.having(State.WRITE) if write.is_in_place}
     for write in edit.having(State.DROP):
         is_consumed = write.saved is ABSENT and kinds.is_a(write.place.holder, "builtins.generator")
@@ -72,7 +72,7 @@ def refuse_unwritable(edit: Edit) -> None:
             write.decide(State.REFUSE, message("setting-in-iterator"))
     for write in edit.having(State.WRITE):
         is_writable = write.is_in_place or write.place.is_writable()
-        if not is_writable or write.is_within("tensorflow.DatasetV2"):
+        if not is_writable:
             write.decide(State.REFUSE, message("setting-in-iterator"))
 
 

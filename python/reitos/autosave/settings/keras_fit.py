@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import Any
 
-from reitos.autosave.settings import iterators, kinds
+from reitos.autosave.settings import iterators, keras_tensorflow, kinds
 from reitos.autosave.settings.edit import Edit, State, Write, reachable
 from reitos.autosave.settings.passes import Pass
 from reitos.autosave.settings.scopes import Frame
@@ -60,6 +60,16 @@ def _compile_again(model: Any) -> None:
             getattr(model, f"make_{name}")(force=True)
 
 
+def _renew_validation(edit: Edit, fit: Frame) -> None:
+    changes = [write for name in VALIDATION if (write := edit.find(fit, name))]
+    changes += edit.within(fit.read().get("validation_data"))
+    if not changes:
+        return
+    edit.put(fit.read()["self"], "_eval_epoch_iterator", None)
+    if any(frame.name == "evaluate" and frame.is_library for frame in edit.saved.frames):
+        changes[0].notes.append(message("setting-old-until-loop-ends"))
+
+
 def prepare(edit: Edit) -> None:
     for callback in edit.instances("keras.MonitorCallback"):
         _forget_best(edit, callback)
@@ -75,8 +85,7 @@ def prepare(edit: Edit) -> None:
                     other.decide(State.DROP)
         elif write.is_within("keras.Metric") and not kinds.is_plain(write.value):
             write.decide(State.REFUSE, message("setting-fixed"))
-    if any(edit.find(fit, name) for name in VALIDATION) or edit.within(fit.read().get("validation_data")):
-        edit.put(model, "_eval_epoch_iterator", None)
+    _renew_validation(edit, fit)
     if any(write.is_within("keras.KerasSaveable") and not write.is_in_place and write.difference
            and not write.is_within("keras.Callback") for write in edit.having(State.WRITE)):
         edit.after_writes.append(functools.partial(_compile_again, model))
@@ -132,7 +141,13 @@ def follow(edit: Edit, passes: list[Pass]) -> None:
     count = edit.find(epochs, "_num_batches")
     running = next((each for each in passes if each.iterator is epochs._current_iterator), None)
     is_arrays = kinds.is_a(epochs.data_adapter, "keras.ArrayDataAdapter")
-    if kinds.is_a(epochs, "keras.TFEpochIterator") and (is_arrays or count):
+    is_tensorflow = kinds.is_a(epochs, "keras.TFEpochIterator")
+    if epochs.data_adapter.num_batches is None and not epochs.steps_per_epoch:
+        changes[0].decide(State.REFUSE, message("setting-in-iterator"))  # Keras keeps the first pass's length
+    elif is_tensorflow and kinds.is_a(epochs.data_adapter, *keras_tensorflow.ADAPTERS):
+        keras_tensorflow.follow(edit, epochs, steps, size or changes[0])
+        return
+    elif is_tensorflow and count:
         changes[0].decide(State.REFUSE, message("setting-in-iterator"))
     elif steps is None and not epochs.steps_per_epoch:
         return  # the next epoch makes a new iterator

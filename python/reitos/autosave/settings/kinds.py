@@ -11,6 +11,7 @@ from reitos.state.common import reflection
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 LOADER = "torch.DataLoader"
+PIPELINE = "tensorflow.DatasetV2"
 PASSES = "torch._BaseDataLoaderIter", "reitos.RestoredLoaderIterator"
 MODELS = "torch.Module", "keras.Layer"
 SCHEDULERS = "torch.LRScheduler", "torch.ReduceLROnPlateau", "timm.Scheduler"
@@ -85,6 +86,8 @@ def name_of(value: Any) -> str:
         return f"{type(value).__name__} {getattr(value, '__name__', '')}"
     if is_a(value, *PASSES):  # the class depends on the number of workers
         return "DataLoader iterator"
+    if is_a(value, PIPELINE):  # a restored one has another class
+        return PIPELINE
     if type(value) is functools.partial:
         return f"partial {name_of(value.func)}"
     return f"{type(value).__module__}.{type(value).__qualname__}"

@@ -64,8 +64,11 @@ def _words(write: Write) -> set[str]:
 def _is_separate(write: Write, group: list[Write]) -> bool:
     """Returns whether a field may be another setting than those with the same old and new value."""
     first = group[0]
-    if _rank(write)[0] or write.nodes[1].form is not Form.PLAIN or write.state is State.REFUSE:
+    if _rank(write)[0] or write.state is State.REFUSE:
         return False
+    if write.nodes[1].form is not Form.PLAIN:
+        is_sibling = write.place.holder is first.place.holder and write.saved is not first.saved
+        return is_sibling and write.nodes[1].form is Form.OBJECT
     if write.difference is None or type(write.value) is range:
         return False
     if any(write.place.holder is each.place.holder for each in group[:LINES_MAX]):

@@ -11,7 +11,7 @@ import types
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos.autosave.settings import digests, fields, kinds
+from reitos.autosave.settings import digests, fields, kinds, pipeline_graphs
 from reitos.autosave.settings.scopes import Scopes
 from reitos.state.common import reflection
 
@@ -38,7 +38,7 @@ class Node:
     kind: str
     text: str  # for people
     digest: bytes = b""
-    value: Any = None  # of a number or range
+    value: Any = None  # of a number or range, or a pipeline's summary
     shape: tuple[int, ...] | None = None
     rows: bytes | None = None
     parts: dict[fields.Key, int] = field(default_factory=dict)
@@ -122,6 +122,11 @@ def _describe(value: Any, kind: str) -> Node:
         return _collection(value, kind)
     if kinds.is_plain(value):
         return _plain(value, kind)
+    if kind == kinds.PIPELINE:
+        summary = pipeline_graphs.summarize(value)
+        return Node(Form.DATA, kind, summary.text, digests.of_text(repr(summary)), summary)
+    if kinds.is_a(value, "tensorflow.EagerTensor") and value.dtype.name in ("resource", "variant"):
+        return _plain(value.dtype.name, kind)  # it is a handle
     if kinds.is_a(value, *kinds.ARRAYS, *kinds.TABLES):
         return _array(value, kind)
     node = Node(Form.OBJECT, kind, kind.rpartition(".")[2])

@@ -16,6 +16,7 @@ from reitos.autosave.settings import (
     loops,
     matching,
     passes,
+    pipelines,
     samples,
     schedules,
     splits,
@@ -41,6 +42,7 @@ def _match(comparisons: list[Differences], saved: Scopes) -> Edit:
 
 
 def _changes(edit: Edit) -> list[Change]:
+    pipelines.draft(edit)
     samples.trace(edit)
     splits.guard(edit)
     schedules.scale_rates(edit)
