@@ -619,6 +619,7 @@ TEXTS = {
     "setting-changes-shape": "Its shape would change, so what the run has put in it no longer fits.",
     "setting-cycle": "It repeats the batches that it has already loaded, with their old settings.",
     "setting-data-rearranged": "The loop or a random draw has changed this data, so the new samples cannot be matched to it.",
+    "setting-files-left-out": "It no longer has {files}.",
     "setting-fixed": "The running trainer cannot change this.",
     "setting-in-iterator": "An iterator that is under way depends on the old value, and cannot take the new one.",
     "setting-in-pipeline": "A tf.data pipeline can change only the sizes of its last batches and buffers, and only between passes.",

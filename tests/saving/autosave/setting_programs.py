@@ -129,6 +129,8 @@ loader.size = <<4|2>>"""), HALVED),
                               "for pair in zip(files, labels):\n    log.append(pair)\n"
                               "    save_if(len(log) == 5)",
                               "log == [(f'f{n}', n // 10) for n in range(20)]", codes="items-go-on"),
+    "deleted-named": Case(epochs("rows = [(f'cats/{n}.jpg', 0) for n in range(<<0|1>>, 12)]", "len(rows)"),
+                          "log == [12, 12, 11, 11]", ["rows"], "files-left-out"),
     "deleted-ambiguous": Case("for n, item in enumerate([0] * <<9|8>>):\n    save_if(n == 3)", REFUSED),
     "deleted-shuffled": Case(batching("random.Random(1).shuffle(files)\n    for name in files:\n"
                                       "        log.append(name)", FILES % 7),

@@ -37,12 +37,13 @@ OPAQUE = ("argparse._ActionsContainer", "argparse.Action", "torch.FileWriter",
           "torch._TorchDynamoContext", "wandb.Run", "keras.Tracker", "keras.Node", "keras.KerasTensor",
           "tensorflow.Graph", "tensorflow.Function", "jaxlib.PjitFunction", "lightning._ResultCollection",
           "lightning._LoggerConnector", "lightning._BaseProgress", "lightning._SignalConnector",
-          "tensorflow.SummaryWriter", "tensorflow.StrategyBase")
+          "tensorflow.SummaryWriter", "tensorflow.StrategyBase", "rich.Progress", "rich.ProgressColumn")
 # Generated names, caches, and state that the rules in other files look after.
 IGNORED = {kinds.LOADER: ("_iterator",),
            "keras.KerasSaveable": ("name", "_path", "_parent_path", "_nodes", "_self_tracked_trackables",
                                    "_auto_config", "_batch_shape", "_build_shapes_dict", "output_names"),
            "keras.TFEpochIterator": ("_distributed_dataset",),
+           "torchvision.DatasetFolder": ("extensions",),
            "torch.Optimizer": ("step",),
            "transformers.TrainingArguments": ("logging_dir",),
            "omegaconf.Node": ("_flags_cache",),

@@ -7,12 +7,17 @@ length, such as the file names, shows it.
 from __future__ import annotations
 
 import bisect
+import pathlib
+import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
 from reitos.autosave.settings import digests, kinds, outline
 from reitos.autosave.settings.edit import Edit, State, Write
+from reitos.state.common.restored import abridged
 from reitos.wording.messages import message
+
+FILE_NAME = re.compile(r"[\w ./()-]{1,500}\.[A-Za-z]\w{1,4}")
 
 
 def renumbered(indices: Iterable[Any], deleted: list[int]) -> list[Any]:
@@ -141,6 +146,21 @@ def is_numbering(value: object) -> bool:
     return bool(indices) and sorted(indices) == list(range(len(indices)))
 
 
+def _name_deleted_files(write: Write, deleted: list[int]) -> None:
+    """Adds a note if the deleted samples are paths, or tuples that start with one."""
+    if not deleted or not isinstance(write.saved, list):
+        return
+    names = []
+    for index in deleted:
+        sample = write.saved[index]
+        if type(sample) is tuple and sample:
+            sample = sample[0]
+        if not isinstance(sample, (str, pathlib.PurePath)) or not FILE_NAME.fullmatch(str(sample)):
+            return
+        names.append(pathlib.PurePath(sample).name)
+    write.notes.append(message("setting-files-left-out", files=abridged(names)))
+
+
 def _trace(edit: Edit, write: Write) -> None:
     old, new = set_up_rows(write)
     if not old or not new or isinstance(write.saved, (dict, set)):
@@ -149,6 +169,7 @@ def _trace(edit: Edit, write: Write) -> None:
         _follow_shuffle(edit, write, old, new)
     elif (deleted := find_deleted(old, new)) is not None:
         note_deleted(edit, len(old), len(new), deleted)
+        _name_deleted_files(write, deleted)
 
 
 def trace(edit: Edit) -> None:

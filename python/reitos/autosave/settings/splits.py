@@ -135,7 +135,7 @@ def _note_untraced(edit: Edit, writes: list[Write]) -> None:
     if len({old for old, _ in sizes.values() if old > outline.SHORT_LIST}) < 2:
         return
     for write, (old, new) in sizes.items():
-        is_resized = old != new and edit.deleted.get((old, new)) is None
+        is_resized = new not in (0, old) and edit.deleted.get((old, new)) is None
         is_too_large = write.nodes[0].form is outline.Form.DATA and write.nodes[0].rows is None
         if old > outline.SHORT_LIST and (is_resized or is_too_large):
             write.notes.append(message("setting-split-unknown"))
