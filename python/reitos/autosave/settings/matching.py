@@ -106,6 +106,8 @@ class _Matcher:
         is_new_variable = difference.old is None and place.key[0] == fields.VARIABLE
         if difference.changes_weights and not is_new_variable:
             write.decide(State.REFUSE, message("setting-changes-model"))
+        elif write.saved is ABSENT and difference.old is not None:
+            write.state = State.DROP  # the program has finished with it, but rules may ask for its values
         elif new.kind == "file" and difference.old is not None:
             write.decide(State.KEEP, message("setting-keeps-file"))
         elif difference.number is not None and write.value is ABSENT:
@@ -115,8 +117,6 @@ class _Matcher:
                 return None
         elif write.saved is not ABSENT and not self._matches(write.saved, difference.old):
             write.state = State.CONFLICT
-        elif write.saved is ABSENT and difference.old is not None:
-            write.state = State.DROP  # the program has finished with it, but rules may ask for its values
         return write
 
 
