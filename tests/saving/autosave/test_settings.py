@@ -60,5 +60,6 @@ def test_killed_script_continues_with_its_edit(cli, name):
     cli(*command, rc=-signal.SIGKILL, timeout=LIMIT_S)
     (cli.work / "train.py").write_text(version_of(text, 1))
     shown = cli(*command, "--apply", timeout=LIMIT_S)
+    assert "DEBUG:" not in shown.err
     assert "NOT returned" not in shown.err, shown.err
     assert all(f"  {line} " in shown.err for line in case.lines or ()), shown.err

@@ -259,7 +259,8 @@ def reset(state):
     known = libraries(state)
     for name, logger in modules.loggers():
         if name not in state["logging"]["levels"] and not modules.set_up_since(name, known):
-            logger.setLevel(0)  # restore() sets the root's
+            # Libraries are imported before restore() runs, and would log everything if the root had level 0.
+            logger.setLevel(state["logging"]["root"] if name == "root" else 0)
             logger.disabled, logger.propagate = False, True
 
 
