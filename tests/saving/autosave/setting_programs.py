@@ -111,6 +111,11 @@ main()""", "log == [(2, 1), (10, 1), (10, 5), (10, 5)]", ["options['scale']", "t
     "numbered-batches": Case(batching("count = len(data) // size\n    for b in range(count):\n"
                                       "        start = b * size\n        log.append(data[start:start + size])"),
                              HALVED),
+    "numbered-from-one": Case(batching("for b in range(1, 12 // size + 1):\n"
+                                       "        log.append(data[(b - 1) * size:b * size])"), HALVED),
+    "numbered-in-function": Case("def get(b):\n    return data[b * size:][:size]\n"
+                                 + batching("for b in range(12 // size):\n        log.append(get(b))"),
+                                 REFUSED, codes="position-unknown"),
     "numbered-uneven": Case(batching("for b in range(12 // size):\n        log.append(data[b * size:][:size])",
                                      "data = [0] * 12\nsize = <<4|3>>"), REFUSED, codes="position-unknown"),
     "generator": Case("def batches(rows, n):\n    for i in range(0, len(rows), n):\n"

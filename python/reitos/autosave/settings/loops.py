@@ -128,6 +128,8 @@ class _Loops:
             new = range(min(rest.start, old.start), rest.stop, rest.step) if rest.step > 0 else rest
         elif old.step != rest.step or len(range(rest.start, old.stop, old.step)) != len(rest):
             return not rest  # the expression no longer gives the range that is running
+        elif rest and old.step == 1 and counting.may_number_hidden_batches():
+            return False
         has_moved = self._move(running, old, new, counting)
         if has_moved and self._edit.rebuilder.is_replaced(running):
             start = iterators.rest_of(self._edit.rebuilder.rebuilt(running)).start

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import ast
 import bisect
+import dis
 import functools
+from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave.settings import expressions, iterators, kinds, samples
@@ -65,20 +67,62 @@ class CountingLoop:
         if not any(isinstance(each, ast.Slice) for node in self.subscripts() for each in ast.walk(node.slice)):
             return 1, 1
         found = (1, 1)
+        for _, factor in self._products():
+            old, new = self._derivation.values(factor)
+            if type(old) is int and type(new) is int and new > 0 and (old != new or found == (1, 1)):
+                found = old, new
+        return found
+
+    def _products(self) -> Iterator[tuple[int, ast.expr]]:
+        """Yields (0, size) for each `counter * size` in the body, and (1, size) for `(counter - 1) * size`."""
+        offsets = dict.fromkeys(self._counters, 0) | {f"{name} - 1": 1 for name in self._counters}
         for node in self._nodes:
             if not (isinstance(node, ast.BinOp) and isinstance(node.op, ast.Mult)):
                 continue
             for counter, factor in ((node.left, node.right), (node.right, node.left)):
-                if getattr(counter, "id", None) in self._counters:
-                    old, new = self._derivation.values(factor)
-                    if type(old) is int and type(new) is int and new > 0 and (old != new or found == (1, 1)):
-                        found = old, new
-        return found
+                if ast.unparse(counter) in offsets:
+                    yield offsets[ast.unparse(counter)], factor
+
+    def may_number_hidden_batches(self) -> bool:
+        """Returns whether the counter goes to code that slices with a changed setting, as in get(b, size).
+
+        What such a counter stands for is unknown, unless the body itself slices with it.
+        """
+        if len(set(self._batch_sizes())) > 1:
+            return False
+        for node in self._nodes:
+            if isinstance(node, ast.Call):
+                called = node.func
+                arguments = [*node.args, *node.keywords]
+            elif isinstance(node, ast.Subscript):
+                called = node.value
+                arguments = [node.slice]
+            else:
+                continue
+            if any(map(self._is_position, arguments)) and self._slices(called):
+                if self._derivation.depends_on_edit(node):
+                    return True
+        return False
+
+    def _slices(self, called: ast.expr) -> bool:
+        """Returns whether it is a function, method or container of the user's that takes a slice."""
+        value = expressions.evaluate(called, self._derivation.frame)
+        if kinds.is_a(value, "builtins.method"):
+            value = value.__func__
+        function = getattr(type(value), "__getitem__", value)
+        if not kinds.is_a(function, "builtins.function") or not kinds.is_own(function):
+            return False
+        return any(each.opname.endswith("_SLICE") for each in dis.get_instructions(function))
 
     def next_value(self, value: int) -> int | None:
         """Returns the counter's value that stands for the same sample after the edit, if there is one."""
         derivation = self._derivation
         old_size, new_size = self._batch_sizes()
+        first = 0  # the number of the first batch
+        if (old_size, new_size) != (1, 1):
+            first = max(offset for offset, factor in self._products()
+                        if derivation.values(factor)[0] == old_size)
+        value -= first
         shifts = set()
         for node in self.subscripts():
             data = node.value
@@ -92,7 +136,7 @@ class CountingLoop:
             if deleted:
                 shifts.add(bisect.bisect_left(deleted, value * old_size))
         position, rest = divmod(value * old_size - sum(shifts), new_size)
-        return None if rest or len(shifts) > 1 else position
+        return None if rest or len(shifts) > 1 else position + first
 
     def _deleted_from(self, data: Any) -> list[int] | None:
         edit = self._derivation.edit
