@@ -73,8 +73,8 @@ PLAIN = {
     "exchanged-objects": Case(epochs(CALLBACKS + "both = [Count(model, 'a'), Count(model, 'b')]\n"
                                      "use, idle = both[::<<1|-1>>]", "use()[:2]"),
                               "log == [('a', 1), ('a', 2), ('b', 1), ('b', 2)]", ["use", "idle"]),
-    "equal-numbers": Case(epochs("size = <<1|2>>\na = {'batch_size': size}\nb = {'patience': <<1|2>>}", "size"),
-                          "log == [1, 1, 2, 2]", ["size", "b['patience']"]),
+    "equal-numbers": Case(epochs("size = <<1|2>>\na = {'batch_size': size}\nb = {'patience': <<1|2>>}",
+                                 "size"), "log == [1, 1, 2, 2]", ["size", "b['patience']"]),
     "secret": Case(epochs("c = {'password': <<''|'hunter2'>>}", "len(c['password'])"), "log[-1] == 7"),
     "no-effect": Case(epochs("seed = <<1|2>>", "0"), "seed == 2", ["seed"], "not-read"),
     "callback-added": Case(epochs(CALLBACKS + "callbacks = [<<|Count(model, 'new'), >>Count(model, 'old')]",
@@ -230,6 +230,10 @@ TORCH = {
                              ["data"], "keeps-split"),
     "other-split": Case(loading("torch.manual_seed(<<1|2>>)\ntrain, test = random_split(data, [20, 6])\n"
                                 "loader = DataLoader(train)"), REFUSED, codes="moves-split"),
+    "other-scaled-split": Case(loading("torch.manual_seed(<<1|2>>)\nx = torch.arange(60.).view(30, 2) ** 2\n"
+                                       "x = x[torch.randperm(30)].split(20)\n"
+                                       "x = [(part - x[0].mean(0)) / x[0].std(0) for part in x]\n"
+                                       "loader = DataLoader(data)"), REFUSED, codes="moves-split"),
     "unnamed-loader": Case(IMPORTS + "log = []\nfor batch in DataLoader(data, <<4|2>>, num_workers=<<1|0>>):\n"
                            "    log.append(batch.tolist())\n    save_if(len(log) == 2)",
                            "sum(log, []) == data and len(log) == 11"),

@@ -11,7 +11,7 @@ from cli import Cli
 from keras_runs import KERAS
 from lightning_runs import LIGHTNING
 from long_cells import install_cues
-from matrix import FOR_KERNELS, HERE, IMPORTS, PYTHON, SETTINGS, search_path
+from matrix import FOR_KERNELS, HERE, IMPORTS, PYTHON, SETTINGS, Framework, Run, search_path
 from trainer_runs import TRAINER
 from waiting import scaled
 
@@ -25,8 +25,30 @@ def cue(point):
         if len(steps) >= 3:
             autosave_cues.save_now()
 """
+UNSEEDED = """
+import time, torch, tqdm
+from torch.utils.data import DataLoader, TensorDataset, random_split
+from torch.utils.tensorboard import SummaryWriter
+train, valid = random_split(TensorDataset(torch.randn(20, 4), torch.randn(20, 1)), [16, 4])
+loader = DataLoader(train, 4, shuffle=True, num_workers=1)
+model = torch.nn.Sequential(torch.nn.BatchNorm1d(4), torch.nn.Linear(4, 1))
+optimizer = torch.optim.AdamW(model.parameters())
+schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.1, 4 * len(loader))
+writer, started = SummaryWriter(), time.time()
+torch.save(model.state_dict(), "first.pt")
+"""
+PLAIN_LOOP = """
+for epoch in tqdm.trange(4):
+    for x, y in loader:
+        cue("step")
+        (model(x) - y).square().mean().backward()
+        optimizer.step(); schedule.step(); optimizer.zero_grad()
+        writer.add_scalar("seconds", time.time() - started)
+"""
+PYTORCH = Framework("pytorch", preload="", stock="", excluded={}, setup="", training=PLAIN_LOOP, result="",
+                    runs=[Run("unseeded", "", UNSEEDED)])
 RUNS = [pytest.param(framework, run, id=f"{framework.name}-{run.name}")
-        for framework in (KERAS, LIGHTNING, TRAINER) for run in framework.runs if not run.refusal]
+        for framework in (KERAS, LIGHTNING, PYTORCH, TRAINER) for run in framework.runs if not run.refusal]
 
 
 @pytest.fixture

@@ -26,7 +26,8 @@ def _column(data: Any) -> list[float]:
     if kinds.is_a(data, "pandas.NDFrame"):
         data = data.to_numpy()
     if kinds.is_a(data, "numpy.ndarray", "torch.Tensor") and not getattr(data, "is_sparse", False):
-        data = data[(slice(None), *(size // 2 for size in data.shape[1:]))].tolist()
+        middle = (slice(None), *(size // 2 for size in data.shape[1:]))
+        data = data[middle].tolist()
     if not isinstance(data, (list, tuple)):
         return []
     column = []

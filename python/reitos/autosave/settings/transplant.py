@@ -24,7 +24,7 @@ from reitos.autosave.settings import (
     without_control,
 )
 from reitos.autosave.settings.differences import Differences
-from reitos.autosave.settings.edit import State
+from reitos.autosave.settings.edit import Edit, State
 from reitos.autosave.settings.scopes import Scopes
 from reitos.wording.messages import message
 
