@@ -281,7 +281,8 @@ def test_edited_default_never_reads_another_variable_of_that_name(nb, define, re
     fixed = FIXED.replace("i * rate", "score(i)")
     refused = continue_with(nb, define.replace("scale=size", "scale=size * 2") + fixed, "error")
     assert reason in refused.reply["evalue"]
-    continue_with(nb, define.replace("scale=size", "scale=2") + fixed)
+    option = "--apply" if "loop" in reason else ""  # the edit is then within a statement that has finished
+    continue_with(nb, define.replace("scale=size", "scale=2") + fixed, option=option)
     assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
 
 

@@ -9,16 +9,18 @@ run the new code.
 
 from __future__ import annotations
 
+import gc
 import importlib.util
 import io
 import linecache
 import os
 import sys
+import types
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
-from reitos.autosave.corrections import edits, importers
+from reitos.autosave.corrections import edits, functions, importers
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.revision import Revision
 from reitos.autosave.corrections.units import Correction, Unit
@@ -67,6 +69,20 @@ def revert(plan: Plan, name: str, saved: bytes) -> None:
     present = Unit.parse(modules.known_texts(name)[-1], path, where)
     Correction(present, Unit.parse(saved, path, where), namespace, where, plan).reload_code()
     plan.defer(modules.note_updated, name, saved)
+
+
+def update_restored(paths: Collection[str]) -> None:
+    """Gives the closures that a scratch process has restored the code that these files have there."""
+    own = [value for value in gc.get_objects()
+           if type(value) is types.FunctionType and value.__globals__.get("__file__") in paths]
+    plan = Plan()
+    for namespace in {id(function.__globals__): function.__globals__ for function in own}.values():
+        path = namespace["__file__"]
+        with open(path, "rb") as file:
+            unit = Unit.parse(file.read(), path, f" of {os.path.basename(path)}")
+        plan.revisions.append(Revision(namespace, None, unit.source, path))
+    functions.update(plan, own, [], [])
+    plan.apply()
 
 
 def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None,

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from reitos.autosave.checks.outputs import is_result
+from reitos.autosave.corrections import own_modules
 from reitos.autosave.settings import differences, outline, scopes
 from reitos.autosave.setup import devices, job, offline, runners
 from reitos.autosave.setup.file_calls import FileCalls
@@ -111,6 +112,7 @@ class SideRun:
         shell = around.start_kernel(kernel_arguments(os.environ["TMPDIR"])).shell
         self._begin_process()
         runner = runners.CellRunner(shell, side.image, follower)
+        own_modules.update_restored(around.work.control.inputs.files)
         self._begin_program()
         runner.run(side.program)
 
