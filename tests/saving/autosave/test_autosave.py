@@ -267,8 +267,8 @@ def test_changed_module_is_refused_and_nothing_changes(nb):
     nb.run("def f():\n    try:\n        yield\n    finally:\n        open('cleaned', 'w')")
     nb.run_until_killed("g = f(); next(g); training.train(done)")
     nb.run("later = 1")
-    module.write_text(source.replace("append(i)", "append(-i)"))
-    assert "training.py has changed" in nb.run("%reitos continue --as-saved", "error").text
+    module.write_text(source.replace("for i in range(5)", "if i := 1"))
+    assert "no longer has" in nb.run("%reitos continue", "error").text
     assert nb.value("done, later") == "([], 1)"
     nb.run("import gc; gc.collect()")
     assert not (nb.folder / "cleaned").exists()
@@ -289,13 +289,28 @@ def train(done):
 
 @pytest.mark.parametrize("changed", [MODULE + "        done.pop()\n", MODULE.replace("return i", "return -i")],
                          ids=["line_added", "other_function"])
-def test_any_change_of_a_running_module_is_refused_as_saved(nb, changed):
+def test_changed_modules_takes_no_edit_of_a_running_function(nb, changed):
     (nb.folder / "training.py").write_text(MODULE)
     nb.run_until_killed("import training\ntraining.train([])")
     (nb.folder / "training.py").write_text(changed)
-    assert "training.py has changed" in nb.run("%reitos continue --as-saved", "error").text
     nb.run("%env REITOS_CONTINUE=changed-modules")
     nb.run("%reitos continue --as-saved", "error" if changed.startswith(MODULE) else "ok")
+
+
+@pytest.mark.parametrize("load", ["training", "import importlib; importlib.reload(training)"],
+                         ids=["restored", "reloaded"])
+def test_as_saved_undoes_the_edits_of_a_loaded_module(nb, load):
+    module = MODULE.replace("return i", "return i * RATE * Unit.size") + "RATE = 1\nclass Unit: size = 1\n"
+    (nb.folder / "training.py").write_text(module)
+    nb.run_until_killed("import training\ndone = []\ntraining.train(done)")
+    if "reload" in load:
+        nb.run("import training")
+    edited = module.replace(" = 1", " = 20").replace("return i", "return -i").replace("(i))", "(i + 1))")
+    (nb.folder / "training.py").write_text(edited)
+    nb.run(f"import training\n{load}")
+    nb.run("%reitos continue --as-saved")
+    assert nb.value("done") == "[0, 1, 2, 3, 4]"
+    assert (nb.folder / "training.py").read_text() == edited
 
 
 def test_variable_that_cannot_be_loaded_is_refused_and_nothing_changes(nb):

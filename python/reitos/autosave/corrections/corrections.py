@@ -207,9 +207,10 @@ class Corrections:
     def _correct_modules(self, position: Position) -> None:
         """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
         imported_anew = modules.others(position["modules"])
-        if self._host.is_script and self._policy is Policy.NONE:
+        takes_modules = self._accepts(CHANGED_MODULES, CHANGED_CODE)
+        if self._policy is Policy.NONE and (self._host.is_script or not takes_modules):
             imported_anew = [name for name in imported_anew if not self._revert_module(name, position)]
-        if not self._accepts(CHANGED_MODULES, CHANGED_CODE):
+        if not takes_modules:
             for name in imported_anew:
                 path = str(sys.modules[name].__file__)
                 self._ask_for_consent(os.path.basename(path), path)

@@ -30,6 +30,11 @@ def chosen() -> set[str]:
     return set(os.environ.get(VARIABLE, "").replace(",", " ").split())
 
 
+def wants_saved_modules() -> bool:
+    """Returns whether a notebook's edited modules are to get their saved code and variables back."""
+    return chosen() & {AS_SAVED, CHANGED_CODE, CHANGED_MODULES} == {AS_SAVED}
+
+
 @contextlib.contextmanager
 def answering(answer: str, shown_plan: str) -> Iterator[None]:
     """Makes APPLY or AS_SAVED the choice of this process and of those that it starts, within the context."""

@@ -30,7 +30,7 @@ from typing import Any
 from reitos.state.common import continue_options, mark
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
-from reitos.state.common.restored import abridged
+from reitos.state.common.restored import RUNNING_CELL, abridged
 from reitos.state.objects.fingerprint import SCALARS, Fingerprint
 from reitos.state.process import baseline, modules
 from reitos.wording import losses
@@ -298,6 +298,8 @@ def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str
         with contextlib.suppress(Exception):  # reported when its variables are assigned
             import_module(name)
     edited = modules.others(sums)
+    if edited and RUNNING_CELL in restored and continue_options.wants_saved_modules():
+        return []
     notes: list[str] = []
     capture()
     for name in sorted(filter(_summaries.__contains__, edited)):
