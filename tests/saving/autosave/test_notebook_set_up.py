@@ -197,3 +197,24 @@ def test_an_edited_default_does_not_read_a_later_value(nb):
     nb.fail(train="size = 1\ndef get(value=size): return value\nsize = 5\n" + CELLS["train"] + "; get()")
     edited = nb.cells["train"].replace("value=size", "value=size + 1")
     assert "assigned again below" in nb.run(f"%reitos continue\n{edited}", "error").text
+
+
+@pytest.mark.parametrize("later", ["", "rate = 2"], ids=["edited_cell", "later_cell"])
+def test_a_stop_and_a_dry_run_are_no_later_changes(nb, later):
+    unstable = """
+class Pipeline:  # as in tf.data, what is stored differs after each load
+    def __getstate__(self):
+        return {'name': getattr(os, 'loads', 0)}
+class Counter:
+    def __setstate__(self, state):
+        os.loads = getattr(os, 'loads', 0) + 1
+pipeline, counter = Pipeline(), Counter()"""
+    nb.fail(library=CELLS["library"] + unstable,
+            train="limit = 1\n" + CELLS["train"].replace("last = label", "counter.step = i"))
+    if later:
+        nb.run(later)
+    command = "%reitos continue {}\n" + nb.cells["train"].replace("limit = 1", "limit = 2")
+    first = nb.run(command.format(""), "error").reply["evalue"]
+    nb.run(command.format("--dry-run"))
+    assert nb.run(command.format(""), "error").reply["evalue"] == first
+    assert "pipeline" not in first + nb.shown(nb.run(command.format("--apply")))

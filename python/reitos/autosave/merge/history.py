@@ -26,6 +26,7 @@ Version = dict[str, Any]  # of the query "history"
 REFUSAL_CODES = {"cannot-continue", "continuing-failed", "savepoint-not-loaded", "plan", "plan-empty"}
 # The same errors, as releases without codes stored them. Do not update them when a message changes.
 RELEASED_REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot load the savepoint"
+DRY_RUN = re.compile(r"%reitos +continue .*--dry-run.*")
 
 
 def was_refused(cell: dict[str, Any]) -> bool:
@@ -33,6 +34,13 @@ def was_refused(cell: dict[str, Any]) -> bool:
     if "error_code" in cell:
         return cell["error_code"] in REFUSAL_CODES
     return str(cell.get("error", "")).startswith(RELEASED_REFUSALS)
+
+
+def _has_only_planned(version: Version) -> bool:
+    """Returns whether a version is that of a dry run, or of an attempt to continue that has stopped."""
+    if version["kind"] != "cell":
+        return False
+    return was_refused(version["cell"]) or bool(DRY_RUN.fullmatch(version["cell"]["source"].strip()))
 
 
 def has_used_generator(version: Version) -> bool:
@@ -218,6 +226,8 @@ class _Splitter:
         return self._steps
 
     def _on_cell(self, version: Version) -> None:
+        if self._is_own and _has_only_planned(version):
+            return
         has_own_source = version["cell"]["source"] == self._savepoint["cell"]["source"]
         self._is_own = has_own_source or version["started"] in self._own_starts
         if self._is_own and version["started"] != self._opened_at:
@@ -255,6 +265,25 @@ def _last_with_state(ask: Ask, version: int) -> tuple[int, set[str]]:
     return 0, names
 
 
+def _discount_trial_loads(ask: Ask, savepoint: Version, versions: list[Version]) -> None:
+    """Marks as restored the variables that the save after a stop or dry run has only stored differently.
+
+    That save writes everything anew. What had really changed is in the marker that the attempt has abandoned.
+    """
+    stops = list(filter(_has_only_planned, versions))
+    if not stops:
+        return
+    count = versions[-1]["version"] - savepoint["version"]
+    abandoned = {(entry["started"], entry["parent"]): entry["version"]
+                 for entry in ask("log", limit=count)[0]["versions"] if markers.read(entry)}
+    for stop in stops:
+        if number := abandoned.get((stop["started"], stop["parent"])):
+            marker = ask("history", version=number, limit=1)[0]["versions"]
+            stop["restored"] = set(stop["changed"]) - Cells(0, marker).touched()
+        elif stop["parent"] == savepoint["parent"]:  # nothing had happened, so there was no marker
+            stop["restored"] = set(stop["changed"])
+
+
 def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> History:
     """Returns the history from a savepoint, as the query "show" describes it, to the version `head`.
 
@@ -263,6 +292,7 @@ def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> Hi
     later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
     base = (later[-1]["parent"] or 0) if later else head
     later.reverse()
+    _discount_trial_loads(ask, savepoint, later)
     repeats: set[int] = set()
     is_unrelated = bool(savepoint["parent"]) and not _are_related(ask, savepoint["parent"], base)
     if is_unrelated:
