@@ -155,7 +155,7 @@ def test_running_the_cell_again_starts_over_and_releases_the_child(nb):
     wait_until(lambda: has_exited(child), "the child's end")
     assert len(nb.job_folders()) == 1
     again = nb.run(cell)
-    assert printed_steps(again.text) == steps("a") and not nb.shown(again)
+    assert printed_steps(again.text) == steps("a") and "This cell starts over" in nb.shown(again)
     assert not nb.job_folders()
 
 

@@ -14,7 +14,7 @@ from reitos.wording.messages import Wording, from_record, message, render, to_re
 
 LINES_MAX = 20
 FIELD_CHANGES_MAX = 100  # in a message, which may have to pass from a program to its cell
-NAME_WIDTH_MAX = 40  # a longer name does not widen the other lines
+NAME_WIDTH_MAX = 40  # a longer name gets a line of its own
 URGENCY = Verdict.REFUSED, Verdict.CONFIRM, Verdict.CERTAIN
 
 
@@ -34,14 +34,17 @@ def _line(change: Change, width: int) -> str:
     if change.old:
         values = f"{change.old} -> {change.new or '(none)'}"
     mark = "!" if change.verdict is Verdict.REFUSED else " "
+    name = _printable(change.name)
     if not values and not change.note:
-        width = 0
-    return losses.join([f"{mark} {_printable(change.name):{width}}", _printable(values), change.note], "   ")
+        return f"{mark} {name}"
+    if len(change.name) > width:
+        name += "\n  " + " " * width
+    return losses.join([f"{mark} {name:{width}}", _printable(values), change.note], "   ")
 
 
 def _lines(changes: list[Change]) -> list[str]:
     shown = _most_urgent(changes, LINES_MAX)
-    width = min(max(len(change.name) for change in shown), NAME_WIDTH_MAX)
+    width = max((len(change.name) for change in shown if len(change.name) <= NAME_WIDTH_MAX), default=0)
     lines = [_line(change, width) for change in shown]
     if len(shown) < len(changes):
         lines.append(message("plan-abridged", count=len(changes) - len(shown)))
