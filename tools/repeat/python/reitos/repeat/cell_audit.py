@@ -43,8 +43,9 @@ from reitos.repeat.seed_watch import SeedWatch
 from reitos.repeat.unseeded import UnseededStreams
 from reitos.repeat.variables import DISPLAY, DISPLAY_MARKERS, Variables
 from reitos.repeat.widget_updates import WidgetUpdates
-from reitos.state.common.errors import OPEN_FILE, SECRET_NAME, SECRET_VALUE
+from reitos.state.common.errors import SECRET_NAME, SECRET_VALUE
 from reitos.state.process import patches
+from reitos.wording.stored_reasons import stored_reason
 
 # The interpreter and libc read these before the audit starts.
 STARTUP_INPUTS = {
@@ -438,7 +439,8 @@ class CellAudit:
             for name, group in self._planner.state.variables.items()
         ):
             return f"may update {DISPLAY} of another cell"
-        if self._files.outputs and any(group["opaque"].endswith(f": {OPEN_FILE}") for group in groups):
+        open_file = stored_reason("unsaved-open-file")
+        if self._files.outputs and any(group["opaque"].endswith(f": {open_file}") for group in groups):
             return "leaves a file open for writing"
         return self._files.volatile or (None if cell["not_volatile"] else external)
 
