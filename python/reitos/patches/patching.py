@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import signal
 import weakref
 from collections.abc import Callable
 from types import FunctionType, MethodType, TracebackType
@@ -101,8 +102,26 @@ class Patch:
                    f"The patch of {self.target} failed.")
 
 
+def is_from_signal_handler(trace: TracebackType | None) -> bool:
+    """Returns whether the program's handler of a signal has raised an exception, as one for a time limit does.
+
+    Python runs a handler between any two bytecodes, so its exception can surface in our code.
+    """
+    handlers = set()
+    for number in signal.valid_signals():
+        origin = origin_of(signal.getsignal(number))
+        if isinstance(origin, type):  # the handler may be a callable object
+            origin = origin_of(origin.__call__)
+        handlers.add(origin)
+    while trace is not None:
+        if trace.tb_frame.f_code in handlers:
+            return True
+        trace = trace.tb_next
+    return False
+
+
 class Recording:
-    """Suppresses and notes an error. An interrupt passes, also one that is an Exception at the same time."""
+    """Suppresses and notes an error. An interrupt passes, and so does the exception of a signal handler."""
 
     __slots__ = "_patch", "_subject"
 
@@ -114,6 +133,8 @@ class Recording:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: TracebackType | None) -> bool:
         if not isinstance(error, Exception) or isinstance(error, KeyboardInterrupt):
+            return False
+        if is_from_signal_handler(trace):
             return False
         self._patch.note_failure(self._subject, error)
         return True

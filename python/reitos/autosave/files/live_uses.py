@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from typing import Any, Protocol
 
 from reitos.autosave.files import module_files
-from reitos.patches.patching import Patch
+from reitos.patches.patching import Patch, is_from_signal_handler
 from reitos.state.common import audit_events, native_writes
 from reitos.state.common.audit_events import Use
 
@@ -69,9 +69,11 @@ class LiveUses:
         self._thread.is_listener = True
         try:
             yield
-        except Exception as error:  # noqa: BLE001
+        except Exception as error:
             self.stop()
             self._listener.on_failure(error)
+            if is_from_signal_handler(error.__traceback__):
+                raise
         finally:
             self._thread.is_listener = False
 
