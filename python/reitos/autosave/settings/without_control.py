@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Iterator
 
 from reitos.autosave.settings import fields, kinds, naming
-from reitos.autosave.settings.edit import Edit, Remark, State, Write
+from reitos.autosave.settings.edit import Edit, Remark, State, Write, reachable
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable, definitions
@@ -67,8 +67,8 @@ def _aliases(node: ast.AST, functions: dict[str, ast.AST]) -> Iterator[tuple[set
             yield from (({str(keyword.arg)}, keyword.value) for keyword in node.keywords)
 
 
-def _written_names(edit: Edit) -> set[str]:
-    """Returns the variables and attributes that the loop, or any of the user's functions in it, may write."""
+def _written_names(edit: Edit) -> tuple[set[str], set[str]]:
+    """Returns the names that the loop or its functions may assign, and those that they may change in place."""
     trees = []
     for function in edit.instances("builtins.function"):
         if kinds.is_own(function) and function.__name__ not in ("__init__", "<lambda>"):
@@ -98,7 +98,30 @@ def _written_names(edit: Edit) -> set[str]:
     # After `for row in group["weights"]`, writing to `row` also changes what others hold as `weights`.
     keys = {each.slice.value for names, value in aliases if names & mutated for each in ast.walk(value)
             if isinstance(each, ast.Subscript) and isinstance(each.slice, ast.Constant)}
-    return assigned | mutated | {key for key in keys if isinstance(key, str)}
+    return assigned, mutated | {key for key in keys if isinstance(key, str)}
+
+
+def _objects_named(edit: Edit, names: set[str]) -> set[int]:
+    """Returns the id() of all that variables and fields with these names hold, apart from data sets.
+
+    A change under one name also shows under every other name of the object.
+    """
+    holders = [*fields.read(edit.saved).values(), *(value for value in edit.objects.values()
+                                                    if not fields.is_opaque(value))]
+    roots = [value for holder in holders if not isinstance(holder, (list, tuple, set))
+             for key, value in fields.read(holder).items() if key[1] in names]
+    return set(reachable(roots, (*DATA_HOLDERS, "builtins.type", "builtins.module", "builtins.function")))
+
+
+def _is_inside(write: Write, objects: set[int]) -> bool:
+    """Returns whether the write would replace one of the objects, or change an item of one."""
+    if write.is_within(*DATA_HOLDERS) or write.place.chain()[0].key[0] == fields.SOURCE:
+        return False
+    if write.field_name in LENGTHS:
+        return False
+    if write.place.key[0] == fields.ITEM and id(write.place.holder) in objects:
+        return True
+    return write.saved is not ABSENT and not kinds.is_plain(write.saved) and id(write.saved) in objects
 
 
 def _is_edited(write: Write, written: set[str]) -> bool:
@@ -143,9 +166,15 @@ def _refuse_half_applied(edit: Edit, learned: list[Write]) -> None:
 
 def restrict(edit: Edit, settings: Edit | None = None) -> None:
     """Drops what may be the loop's work. `settings` comes from a control that has run with the new files."""
-    written = _written_names(edit)
-    learned = [write for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE)
-               if not kinds.is_weight(write.saved) and not _is_edited(write, written)]
+    assigned, mutated = _written_names(edit)
+    written = assigned | mutated
+    mutable = _objects_named(edit, mutated)
+    learned = []
+    for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE):
+        if kinds.is_weight(write.saved):
+            continue
+        if not _is_edited(write, written) or _is_inside(write, mutable):
+            learned.append(write)
     changed = {id(write.saved) for write in learned if not kinds.is_plain(write.saved)} - {id(ABSENT)}
     learned += [write for write in edit.writes
                 if id(write.saved) in changed and not write.is_within(*DATA_HOLDERS)]
