@@ -161,7 +161,7 @@ def test_a_continued_loop_continues_again(machine):
     kernel.die_in(f"{SETUP}\n{LOOP}")  # no cell has been saved
     kernel = machine.start(SAVE_AT="7", KILL_AT="8")
     kernel.run(LOAD)
-    kernel.run("total = None")
+    kernel.run("step = None")  # only reuses a name, so nothing is asked
     kernel.die_in("%reitos continue")
     kernel = machine.start()
     kernel.run(LOAD)
