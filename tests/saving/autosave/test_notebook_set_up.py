@@ -199,22 +199,12 @@ def test_an_edited_default_does_not_read_a_later_value(nb):
     assert "assigned again below" in nb.run(f"%reitos continue\n{edited}", "error").text
 
 
-@pytest.mark.parametrize("later", ["", "rate = 2"], ids=["edited_cell", "later_cell"])
-def test_a_stop_and_a_dry_run_are_no_later_changes(nb, later):
-    unstable = """
-class Pipeline:  # as in tf.data, what is stored differs after each load
-    def __getstate__(self):
-        return {'name': getattr(os, 'loads', 0)}
-class Counter:
-    def __setstate__(self, state):
-        os.loads = getattr(os, 'loads', 0) + 1
-pipeline, counter = Pipeline(), Counter()"""
-    nb.fail(library=CELLS["library"] + unstable,
-            train="limit = 1\n" + CELLS["train"].replace("last = label", "counter.step = i"))
-    if later:
-        nb.run(later)
-    command = "%reitos continue {}\n" + nb.cells["train"].replace("limit = 1", "limit = 2")
-    first = nb.run(command.format(""), "error").reply["evalue"]
-    nb.run(command.format("--dry-run"))
-    assert nb.run(command.format(""), "error").reply["evalue"] == first
-    assert "pipeline" not in first + nb.shown(nb.run(command.format("--apply")))
+@extended
+def test_a_later_change_outlasts_a_stop_and_a_dry_run(nb):
+    nb.fail(train="limit = 1\n" + CELLS["train"])
+    nb.run("rate = 2")
+    edited = nb.cells["train"].replace("limit = 1", "limit = 2")
+    nb.run(f"%reitos continue\n{edited}", "error")
+    nb.run(f"%reitos continue --dry-run\n{edited}")
+    nb.run(f"%reitos continue --apply\n{edited}")
+    assert nb.value(RESULT) == DOUBLED

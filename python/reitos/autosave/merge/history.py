@@ -38,9 +38,8 @@ def was_refused(cell: dict[str, Any]) -> bool:
 
 def _has_only_planned(version: Version) -> bool:
     """Returns whether a version is that of a dry run, or of an attempt to continue that has stopped."""
-    if version["kind"] != "cell":
-        return False
-    return was_refused(version["cell"]) or bool(DRY_RUN.fullmatch(version["cell"]["source"].strip()))
+    cell = version.get("cell", {})
+    return was_refused(cell) or bool(DRY_RUN.fullmatch(cell.get("source", "").strip()))
 
 
 def has_used_generator(version: Version) -> bool:
