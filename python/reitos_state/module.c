@@ -24,6 +24,7 @@
 #include "sender.h"
 #include "span.h"
 #include "termination.h"
+#include "thread_trace.h"
 #include "watch.h"
 #include "watchdog.h"
 
@@ -695,9 +696,10 @@ PyMODINIT_FUNC PyInit__state(void);
 PyMODINIT_FUNC PyInit__state(void)
 {
     static int (*const parts[])(PyObject *) = {
-        watch_setup,         identity_register,     frames_register,        span_register,
-        references_register, call_entries_register, call_recorder_register, sender_register,
-        watchdog_register,   data_walk_register,    namespace_register,     detached_register,
+        watch_setup,           identity_register,     frames_register,        span_register,
+        references_register,   call_entries_register, call_recorder_register, sender_register,
+        watchdog_register,     data_walk_register,    namespace_register,     detached_register,
+        thread_trace_register,
     };
     PyObject *module = mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
     for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)

@@ -2,6 +2,7 @@
 
 import collections
 import queue
+import sys
 import threading
 import time
 
@@ -58,6 +59,11 @@ class Sender:
             self.flush()
             time.sleep(1)
 
+    def polling(self):
+        while True:
+            time.sleep(0.001)
+            self.flush()
+
     # Starting these again would give other results.
 
     def counting(self):
@@ -78,6 +84,38 @@ class Sender:
             self.rows.task_done()
             self.stop.wait()
             self.sent.append(row)
+
+
+class Writer(Sender):
+    """Appends its rows to a file, but only once a Starter has been saved."""
+
+    path = "rows"
+    may_write = False
+
+    def flush(self):
+        if self.may_write:
+            super().flush()
+
+    def send(self, row):
+        with open(self.path, "a") as file:
+            file.write(str(row))
+        super().send(row)
+
+
+class Starter(dict):
+    """Lets a Writer work in the middle of a save, and waits until its thread has written or is held."""
+
+    writer = None
+
+    def __reduce__(self):
+        writer = Starter.writer
+        if writer and not writer.may_write:
+            writer.may_write = True
+            while writer.rows.unfinished_tasks:
+                if sys._current_frames()[writer.thread.ident].f_code.co_name == "wait":
+                    break
+                time.sleep(0.001)
+        return dict, ()
 
 
 def init():

@@ -47,6 +47,14 @@ def test_idle_threads_start_again_once(nb):
     assert nb.value(f"[each.log(6) or each.finish() for each in {everyone}]") == repr([[*STEPS, 6]] * 4)
 
 
+def test_sleeping_thread_writes_nothing_during_a_savepoint(nb):
+    nb.run_until_killed("writer = library.Starter.writer = library.Writer('polling')\n"
+                        "starter = library.Starter()\n" + LOOP.format("writer.log(step)"))
+    nb.run("%reitos continue")
+    nb.run("writer.may_write = True; writer.finish()")
+    assert (nb.folder / "rows").read_text() == "012345"
+
+
 @pytest.mark.parametrize("method", ["counting", "resetting", "holding"])
 def test_thread_with_state_in_its_frame_is_not_started_again(nb, method):
     nb.run(code_setting_timers(busy_thread_s=0.1))

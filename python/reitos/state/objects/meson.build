@@ -21,6 +21,7 @@ state_files = files(
   'held_credentials.py',
   'http_pools.py',
   'itertools_objects.py',
+  'line_gate.py',
   'load.py',
   'load_notes.py',
   'lossy_reducers.py',

@@ -6,8 +6,12 @@ A *service* is a daemon thread that works for an object of a library, and waits 
 1. Before the encoding, held() gives a thread that is at work some time to become idle.
 2. A thread that waits for an event, a queue or a condition is parked: if its wait times out, it goes on only
    after the encoding. A notification still wakes it, so that a reducer can ask it to flush.
-3. A thread in time.sleep() cannot be parked. If it runs while its variable is written, or if a parked thread is
-   notified, require_undisturbed() raises Disturbed, and the caller encodes again.
+   If that happens while its variable is written, require_undisturbed() raises Disturbed, and the caller
+   encodes again.
+3. A thread in time.sleep() is parked before its next line (line_gate.py).
+
+A savepoint keeps the services parked until it has also noted the state of their files, and saves only those.
+Otherwise, a row that a thread wrote meanwhile could be in both its saved queue and the file, or in neither.
 
 A thread that is no service, or stays at work, is refused like any other thread. For the main thread only.
 """
@@ -36,6 +40,7 @@ from reitos.state.common.timers import timers
 from reitos.state.frames import frame_reader
 from reitos.state.objects import built_in, by_attributes, findings, restored_threads, service_loops, substitutes
 from reitos.state.objects.attributes import instance_dict
+from reitos.state.objects.line_gate import LineGate
 from reitos.state.objects.reachable import is_users
 
 KERNEL_PACKAGES = {"ipykernel", "IPython", "tornado", "zmq", "reitos", "tqdm", "debugpy", "_pydevd_bundle",
@@ -59,23 +64,18 @@ class Service:
     thread: threading.Thread
     condition: Any = None  # None if the thread sleeps
     waiter: object = None  # its entry among the condition's waiters
-    mark: int | None = None  # read_mark() at the start of the present variable
+    gate: LineGate | None = None  # that holds a sleeping thread
     is_in_variable: bool = False
     is_disturbed: bool = False
 
-    def read_mark(self) -> int | None:
-        """Returns a number that stays the same while the thread does not run, or None if it is at work."""
+    def is_still(self) -> bool:
+        """Returns whether the thread has not run since it was found idle."""
         if self.condition is not None:
-            return 0 if self.waiter in self.condition._waiters else None
-        if _find_idle(self.thread) is None:
-            return None
-        assert self.thread.native_id is not None
-        try:  # Linux's ID for a thread's CPU clock; pthread_getcpuclockid() crashes once the thread has ended
-            return time.clock_gettime_ns(~self.thread.native_id << 3 | 6)
-        except OSError:
-            return None
+            return self.waiter in self.condition._waiters
+        return self.gate is not None and self.gate.is_closed()
 
 
+_of_savepoint: list[Service] | None = None  # those that the savepoint in progress has parked
 _held: dict[int, Service] = {}  # by id() of the thread
 _has_outlasted: weakref.WeakSet[threading.Thread] = weakref.WeakSet()  # not waited for until it is seen idle
 
@@ -149,7 +149,7 @@ def _as_waiting(thread: threading.Thread, innermost: types.FrameType) -> Service
     if "saved_state" not in variables:  # it has not released the lock yet
         return None
     service = Service(thread, variables["self"], variables["waiter"])
-    return None if service.read_mark() is None else service
+    return service if service.is_still() else None
 
 
 # ---- holding them ----
@@ -174,44 +174,78 @@ def _wake_later(wake: Any, is_over: threading.Event, state: object) -> None:
     if threading.current_thread().daemon:
         service = _as_waiting(threading.current_thread(), sys._getframe(1))
     deadline = time.monotonic() + PARKED_MAX_S
-    while service is not None and service.read_mark() is not None and time.monotonic() < deadline:
+    while service is not None and service.is_still() and time.monotonic() < deadline:
         if is_over.wait(POLL_S):
             break
     wake(state)
 
 
-def _await_idle(thread: threading.Thread, patience: float) -> Service | None:
+def _try_to_park(thread: threading.Thread, stack: contextlib.ExitStack) -> Service | None:
+    """Parks the thread until `stack` closes. Returns None if it is at work, or has woken meanwhile."""
     service = _find_idle(thread)
+    function = _function(thread)
+    if service is None or function is None:
+        return None
+    if service.condition is not None:
+        _park(service.condition, stack)
+        again = _find_idle(thread)
+        return again if again and again.condition is service.condition else None
+    with contextlib.ExitStack() as attempt:
+        service.gate = LineGate(thread.ident or 0, function.__code__, PARKED_MAX_S)
+        attempt.callback(service.gate.open)
+        again = _find_idle(thread) if service.gate.close() else None
+        if again is None or again.condition is not None:
+            return None
+        stack.push(attempt.pop_all())
+    return service
+
+
+def _park_when_idle(thread: threading.Thread, patience: float, stack: contextlib.ExitStack) -> Service | None:
+    service = _try_to_park(thread, stack)
     if service is None and thread not in _has_outlasted:
         waited = OwnTime(2 * POLL_S)
         while service is None and thread.is_alive() and waited.read() < patience:
             time.sleep(POLL_S)
-            service = _find_idle(thread)
+            service = _try_to_park(thread, stack)
     return service
 
 
-@contextlib.contextmanager
-def parked(is_savepoint: bool = True) -> Iterator[list[Service]]:
-    """Parks the services, and yields them. A savepoint does so before it notes the state of their files."""
+def _park_all(threads: list[threading.Thread], is_patient: bool, stack: contextlib.ExitStack) -> list[Service]:
     services = []
-    with contextlib.ExitStack() as stack:
-        for thread in filter(_may_be_service, threading.enumerate()):
-            service = _await_idle(thread, timers.busy_thread_s if is_savepoint else AFTER_CELL_S)
-            if service is None:
-                if is_savepoint:
-                    _has_outlasted.add(thread)
-                continue
+    for thread in filter(_may_be_service, threads):
+        if service := _park_when_idle(thread, timers.busy_thread_s if is_patient else AFTER_CELL_S, stack):
             _has_outlasted.discard(thread)
             services.append(service)
-            if service.condition is not None:
-                _park(service.condition, stack)
-        yield services
+        elif is_patient:
+            _has_outlasted.add(thread)
+    return services
+
+
+@contextlib.contextmanager
+def parked() -> Iterator[None]:
+    """Surrounds a savepoint, from before it notes the state of the files."""
+    global _of_savepoint
+    with contextlib.ExitStack() as stack:
+        _of_savepoint = _park_all(threading.enumerate(), True, stack)
+        try:
+            yield
+        finally:
+            _of_savepoint = None
+
+
+def _park_for_encoding(stack: contextlib.ExitStack) -> list[Service]:
+    if _of_savepoint is None:
+        return _park_all(threading.enumerate(), findings.are_wanted(), stack)
+    sleeping = [service for service in _of_savepoint if service.gate and service.is_still()]
+    waiting = [service.thread for service in _of_savepoint if service.gate is None]  # a flush may wake them
+    return sleeping + _park_all(waiting, True, stack)
 
 
 @contextlib.contextmanager
 def held() -> Iterator[None]:
     """Surrounds an encoding in which services are saved."""
-    with parked(findings.are_wanted()) as services:
+    with contextlib.ExitStack() as stack:
+        services = _park_for_encoding(stack)
         _held.update((id(service.thread), service) for service in services)
         try:
             yield
@@ -222,10 +256,8 @@ def held() -> Iterator[None]:
 def between_variables() -> None:
     """Notes the services that have run while the encoder wrote the variable that holds them."""
     for service in _held.values():
-        mark = service.read_mark()
-        if service.is_in_variable and (mark is None or mark != service.mark):
+        if service.is_in_variable and not service.is_still():
             service.is_disturbed = True
-        service.mark = mark
         service.is_in_variable = False
 
 

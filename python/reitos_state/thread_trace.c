@@ -1,0 +1,73 @@
+/* sys.settrace() affects only the calling thread, so this sets another thread's trace function. */
+#include "thread_trace.h"
+
+#if PY_VERSION_HEX < 0x030C0000
+
+static int on_event(PyObject *callback, PyFrameObject *frame, int event, PyObject *arg)
+{
+    (void)frame;
+    (void)arg;
+    if (event != PyTrace_LINE)
+        return 0;
+    Py_INCREF(callback); /* the tracing may end while it runs */
+    PyObject *result = PyObject_CallNoArgs(callback);
+    Py_DECREF(callback);
+    if (!result)
+        return -1;
+    Py_DECREF(result);
+    return 0;
+}
+
+static PyThreadState *find_thread(unsigned long ident)
+{
+    PyThreadState *thread = PyInterpreterState_ThreadHead(PyInterpreterState_Get());
+    while (thread && thread->thread_id != ident)
+        thread = PyThreadState_Next(thread);
+    return thread;
+}
+
+/* Does what _PyEval_SetTrace() does, but runs no audit hook, during which the thread might end. */
+static void set_trace(PyThreadState *thread, PyObject *callback)
+{
+    PyObject *previous = thread->c_traceobj;
+    Py_XINCREF(callback);
+    thread->c_traceobj = callback;
+    thread->c_tracefunc = callback ? on_event : NULL;
+#if PY_VERSION_HEX >= 0x030B0000
+    PyThreadState_EnterTracing(thread);
+    PyThreadState_LeaveTracing(thread); /* updates the flag that the interpreter's loop reads */
+#else
+    thread->cframe->use_tracing = !thread->tracing && (callback || thread->c_profilefunc);
+#endif
+    Py_XDECREF(previous);
+}
+
+static PyObject *trace_thread(PyObject *module, PyObject *args)
+{
+    (void)module;
+    unsigned long ident;
+    PyObject *callback;
+    if (!PyArg_ParseTuple(args, "kO", &ident, &callback))
+        return NULL;
+    PyThreadState *thread = find_thread(ident);
+    if (!thread || (thread->c_tracefunc && thread->c_tracefunc != on_event))
+        Py_RETURN_FALSE;
+    set_trace(thread, callback == Py_None ? NULL : callback);
+    Py_RETURN_TRUE;
+}
+
+#endif
+
+int thread_trace_register(PyObject *module)
+{
+    static PyMethodDef methods[] = {
+#if PY_VERSION_HEX < 0x030C0000
+        {"trace_thread", trace_thread, METH_VARARGS,
+         "trace_thread(ident, callback) -> bool\n\n"
+         "Makes a thread call callback() before each line; None ends that. Returns False if the "
+         "thread has ended or has another trace function."},
+#endif
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, methods);
+}
