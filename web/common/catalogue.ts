@@ -5,6 +5,7 @@ export const TEXTS = {
   'alert-variables-missing': "{notebook}: {cause}. Not restored: {names}. The other variables are back.",
   'cell-continues-inexactly': "If you continue, its results may differ from an undisturbed run: {why}.",
   'cell-pausing': "The cell will pause after its current iteration.",
+  'cell-savepoint-failed': "Cell [{count}] cannot continue from its savepoint of {saved}, because {why}.",
   'cell-unfinished': "Cell [{count}] did not finish. Its progress until {saved} is saved.",
   'cell-uses-unfinished': "This cell uses {names}, but cell [{count}] did not finish, so it would run without that cell's results.",
   'cell-would-start-over': "Cell [{count}] can continue {place} (saved at {saved}). If a setting has changed, you see the plan first.",

@@ -48,6 +48,7 @@ TEXTS = {
     "check-failed": "This cell could not continue as it is after a crash. In a trial of its savepoint, {why}. It keeps running. {advice}",
     "check-inconclusive": "{why} in a trial, which may only have lacked the GPU, the network, files or other processes",
     "check-lacks-memory": "there is not enough free memory for a trial",
+    "check-lacks-sandbox": "this system cannot keep a trial from writing your files",
     "check-left-to-programs": "the processes that the cell waits for check their own, and report any failure",
     "check-not-run": "the trial could not run ({why})",
     "check-off": "REITOS_PROTECTION_CHECKS is off",

@@ -2,6 +2,7 @@
 
 import json
 import re
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -128,7 +129,7 @@ def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb)
     nb.library.write_text(LIBRARY.replace("self, name)", "self, name='')"))
     nb.kill(nb.pid())
     (nb.folder / "stop").touch()
-    nb.run(command)
+    nb.run(f"{command} --apply")
     assert nb.value("value.name") == "'a'"
 
 
@@ -204,6 +205,33 @@ def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
     [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
     assert verdict["state"] == "unchecked"
     assert verdict["why"]["code"] in ("check-inconclusive", "check-died")
+
+
+# A double for a Linux that lacks some kinds of sandbox.
+WITHOUT_SANDBOX = """import sys
+def remove(event, args):
+    if event == "os.putenv" and (loading := sys.modules.get("reitos.autosave.rehearsal.loading")):
+        loading.sandbox.apply_landlock = lambda folder: False
+        if not {has_namespaces}:
+            loading.read_only.apply = lambda folder: False
+sys.addaudithook(remove)
+"""
+
+
+@pytest.mark.parametrize("has_namespaces", [True, False])
+def test_native_code_changes_no_file_without_landlock(cli, has_namespaces):
+    if has_namespaces and subprocess.run(["unshare", "-Urm", "true"], check=False).returncode:
+        pytest.skip("this system forbids user namespaces")
+    double = WITHOUT_SANDBOX.format(has_namespaces=has_namespaces)
+    (cli.home / "site-packages/sitecustomize.py").write_text(double)
+    (cli.work / "kept").touch()
+    code = "import ctypes; ctypes.CDLL(None).unlink(b'kept')"
+    [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
+    assert (cli.work / "kept").exists()
+    if has_namespaces:
+        assert verdict["state"] == "checked"
+    else:
+        assert verdict["why"]["code"] == "check-lacks-sandbox"
 
 
 def test_a_local_variable_that_does_not_load_is_a_failure(cli):

@@ -59,7 +59,10 @@ const KERNEL_COMMANDS: Record<string, KernelCommand> = {
     label: 'Continue Interrupted Cell',
     run: async ({ panel, status: { report } }) =>
       report?.unfinished ? continueWithQueue(panel, report.unfinished) : report?.autosave && continueAsking(panel, report.autosave),
-    isEnabled: ({ status }) => unfinishedOf(status) ?? (status.report?.autosave && !status.report.autosave.earlier_run)
+    isEnabled: ({ status }) => {
+      const unfinished = unfinishedOf(status);
+      return unfinished ? !unfinished.failure : status.report?.autosave && !status.report.autosave.earlier_run;
+    }
   },
   'reitos:pause': {
     label: 'Pause Cell',

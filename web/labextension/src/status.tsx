@@ -63,7 +63,7 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
   const unfinished = unfinishedOf(status);
   if (unfinished?.failure) {
     const label = `Cell [${countOf(panel, unfinished)}] cannot continue`;
-    return { tone: 'warning', label, detail: `${label}, because ${unfinished.failure}.` };
+    return { tone: 'warning', label, detail: describeUnfinished(panel, unfinished) };
   }
   if (unfinished) {
     const detail = `${describeUnfinished(panel, unfinished)} Click to continue or dismiss it.`;

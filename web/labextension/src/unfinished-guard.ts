@@ -82,7 +82,7 @@ async function decide(panel: NotebookPanel, unfinished: Unfinished, cells: CodeC
   const owner = findCell(panel, unfinished);
   const count = countOf(panel, unfinished);
   if (owner && cells.includes(owner)) {
-    const canContinue = unfinished.resumable && !unfinished.inexact && !submitted.has(owner);
+    const canContinue = unfinished.resumable && !unfinished.inexact && !unfinished.failure && !submitted.has(owner);
     if (!canContinue || COMMAND.test(owner.model.sharedModel.getSource())) return 'run';
     return askAboutStartingOver(unfinished, count);
   }

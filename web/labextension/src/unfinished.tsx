@@ -32,7 +32,8 @@ export function countOf(panel: NotebookPanel | null, unfinished: Unfinished): nu
 }
 
 export function describeUnfinished(panel: NotebookPanel | null, unfinished: Unfinished): string {
-  const { cause, resumable, time } = unfinished;
+  const { cause, resumable, time, failure } = unfinished;
+  if (failure) return message('cell-savepoint-failed', { count: countOf(panel, unfinished), saved: time, why: failure });
   const code = cause && resumable ? TEXTS[cause] : undefined;
   return message(code ?? 'cell-unfinished', { count: countOf(panel, unfinished), saved: time });
 }
@@ -92,7 +93,7 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
     };
     return <button disabled={isActing || stop?.isPending} title={title} onClick={onClick}>{label}</button>;
   };
-  const { cause, resumable, inexact } = unfinished;
+  const { cause, resumable, inexact, failure } = unfinished;
   const queued = queuedCells(panel, unfinished);
   const followers = stop?.followers ?? queued;
   const plan = stop?.plan;
@@ -107,7 +108,8 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
     {button('Continue as Saved', () => continueAndRun(panel, unfinished, followers, { option: '--as-saved' }),
       'Continues without these changes')}
   </>;
-  const waysToContinue = <>
+  const retry = button('Try Again', () => continueAndRun(panel, unfinished, []), 'Use this once you have removed the cause');
+  const waysToContinue = failure ? retry : <>
     {queued.length > 0 && button(`Continue and Run ${plural(queued.length, 'Queued Cell')}`, all)}
     {button(resumable ? single : 'Restore Its Variables', () => continueAndRun(panel, unfinished, []))}
     {offersAutomatic && button('Always Continue Automatically', () => autoContinue(true).then(all),
@@ -122,7 +124,7 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
       {stop?.isPending && <p>Comparing the notebook with its savepoint…</p>}
       {plan && <PlanView plan={plan} />}
       {hasChanges ? answers : waysToContinue}
-      {resumable && button(plan ? 'Refresh Plan' : 'Show Plan', () => showPlan(panel, unfinished, followers),
+      {resumable && !failure && button(plan ? 'Refresh Plan' : 'Show Plan', () => showPlan(panel, unfinished, followers),
         'Lists what has changed since the savepoint, without continuing')}
       {kernel && button('Dismiss', () => dismissUnfinished(kernel).then(() => setStop(panel, undefined)), 'Its progress stays in the history')}
     </div>

@@ -23,7 +23,7 @@ from reitos.autosave.needs import Needs
 from reitos.autosave.position import Resumption
 from reitos.autosave.rehearsal.blame import Blame
 from reitos.autosave.rehearsal.job import Job, StartKernel
-from reitos.autosave.setup import devices, offline
+from reitos.autosave.setup import devices, offline, read_only, tensorflow_files
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.overlay import Overlay
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
@@ -45,16 +45,23 @@ def _refuse(name: str, *args: object, **named: object) -> NoReturn:
     raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), name)
 
 
-def _isolate(job: Job) -> None:
+def _isolate(job: Job) -> bool:
+    """Returns False if native code could still write the run's files."""
     scratch.yield_to_the_kernel()
     os.environ.update(job.variables)
     secret_values.begin()  # the sandbox cannot reach the shim's files
     native_files.is_trial = True
     devices.hide()
-    offline.install(job.folder, sandbox.apply_landlock(job.folder))
-    FileCalls(Overlay(job.folder, os.path.join(job.folder, "upper"))).install()
+    has_landlock = sandbox.apply_landlock(job.folder)
+    if not has_landlock and not read_only.apply(job.folder):
+        return False
+    offline.install(job.folder, has_landlock)
+    files = FileCalls(Overlay(job.folder, os.path.join(job.folder, "upper")))
+    files.install()
+    tensorflow_files.install(files)
     for name in "shm_open", "shm_unlink":
         SHARED_MEMORY.replace(importlib.import_module("_posixshmem"), name, _refuse)
+    return True
 
 
 def _start_shell(folder: str, start_kernel: StartKernel) -> Any:
@@ -121,7 +128,8 @@ def _rebuild(job: Job, namespace: dict[str, Any], missing: dict[str, str],
 
 def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
     blame = Blame(job)  # its audit hook must precede those that refuse
-    _isolate(job)
+    if not _isolate(job):
+        return Verdict(UNCHECKED, message("check-lacks-sandbox"))
     namespace, shell = _become_host(job, start_kernel)
     sys.path[:] = job.path
     sys.argv[:] = job.argv
