@@ -156,6 +156,10 @@ loader.size = <<4|2>>"""), HALVED),
     "split-redrawn-labelled": Case(splitting("<<1|2>>", "f'<<a|b>>{n}'", "n % 3"), REFUSED,
                                    codes="moves-split"),
     "split-untraced": Case(splitting("1", "f'<<a|b>>{n}'"), "log[0] != log[-1]", codes="split-unknown"),
+    "deleted-in-only-pass": Case("data = [n for n in range(100, 112) if <<True|n != 101>>]\nlog = []\n"
+                                 "for start in range(0, len(data), 2):\n"
+                                 "    log.append(data[start:start + 2])\n    save_if(len(log) == 2)\n",
+                                 "log == [[n, n + 1] for n in range(100, 112, 2)]"),
     "alias-without-control": Case(epochs("data = [<<1|2>>] * 20\nbias = [0]\ngroups = [{'params': [bias]}]\n"
                                          "def step():\n    groups[0]['params'][0][0] += data[0]", "step()"),
                                   "bias == [6]", has_control=False),

@@ -41,6 +41,18 @@ def _iterated(node: ast.expr, derivation: Derivation) -> list[ast.expr]:
     return [part for argument in arguments for part in _iterated(argument, derivation)]
 
 
+def _with_exact_end(rounded: range, loop: ast.For, derivation: Derivation) -> range:
+    """Returns the range as the loop's header gives it after the edit, or `rounded` if that is unknown.
+
+    An iterator rounds its end up to a whole step, which can add an empty batch once its position has moved.
+    """
+    for node in _iterated(loop.iter, derivation):
+        written = derivation.values(node)[1]
+        if type(written) is range and written == rounded and written.step == rounded.step:
+            return written
+    return rounded
+
+
 class _Loops:
     def __init__(self, edit: Edit) -> None:
         self._edit = edit
@@ -74,6 +86,8 @@ class _Loops:
         for (index, source), running in zip(ranges, self._ranges_in(edit.saved.iterator), strict=False):
             write = edit.find(edit.saved, index)
             old, new = (node.value for node in write.nodes) if write else (source, source)
+            if type(new) is range and derivation and isinstance(loop, ast.For):
+                new = _with_exact_end(new, loop, derivation)
             if type(old) is not range or type(new) is not range or not self._move(running, old, new, counting):
                 edit.remarks.append(Remark("the loop", message("setting-position-unknown"), is_refusal=True))
             if write:
