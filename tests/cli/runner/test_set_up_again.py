@@ -175,6 +175,29 @@ def test_file_that_was_not_kept_changes_together_with_settings(project):
     assert project.finish("apply").out == "[[1, 2, 3, 4], [5, 6], [70, 8]] 2.0\n"
 
 
+NOISY = """
+import datetime, os, random, uuid
+data = [int(word) for word in open('data.bin').read().split()]
+name = f'{datetime.datetime.now()}-{os.getpid()}'
+token = uuid.uuid4().hex
+probe = [random.random() for _ in range(40)]
+seen = set()
+totals = []
+for epoch in range(4):
+    seen.add((name, token, sum(probe)))
+    totals.append(sum(data))
+    save_if(epoch == 1); kill_if(epoch == 2)
+print(len(seen), totals)
+"""
+
+
+def test_noise_stays_when_a_file_was_not_kept(project):
+    (project.work / "data.bin").write_text("1 2 3" + " " * (20 << 20))
+    project.start(CLASSES + NOISY)
+    project.edit("3", "30", "data.bin")
+    assert project.finish("apply").out == "1 [6, 6, 33, 33]\n"
+
+
 FOLDS = """
 import functools, sys
 def logged(function):

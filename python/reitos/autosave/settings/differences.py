@@ -35,6 +35,7 @@ class Difference:
     is_in_place: bool = False  # the value stays the same object, and gets other contents
     changes_weights: bool = False  # it adds weights to the program, or removes some
     is_switch: bool = False  # from one container that both set-ups have to another
+    is_noise: bool = False  # the new value depends on the clock or on an unseeded draw
 
 
 @dataclass
@@ -46,6 +47,14 @@ class Differences:
     unread: list[tuple[int, fields.Key]] = field(default_factory=list)  # fields that were not compared
     parcel: bytes = b""
     failures: dict[int, str] = field(default_factory=dict)  # why new values are not in the parcel
+
+    def mark_noise(self, varied: Differences) -> None:
+        """Marks the fields whose new value is another in `varied`, a run with other clocks and seeds."""
+        others = {(each.holder, each.key): each.new for each in varied.found}
+        for each in self.found:
+            other = others.get((each.holder, each.key))
+            if each.new is not None:
+                each.is_noise = other is None or not each.new.equals(other)
 
 
 def _items(node: Node) -> list[int]:

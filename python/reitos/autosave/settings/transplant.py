@@ -45,6 +45,7 @@ def _changes(edit: Edit) -> list[Change]:
     pipelines.draft(edit)
     samples.trace(edit)
     splits.guard(edit)
+    without_control.keep_noise(edit)
     schedules.scale_rates(edit)
     for trainer in TRAINERS:
         trainer.prepare(edit)

@@ -189,3 +189,17 @@ def restrict(edit: Edit, settings: Edit | None = None) -> None:
     names = sorted({naming.root_of(write.place) for write in learned})
     if names:
         edit.remarks.append(Remark(abridged(names), message("setting-undecided")))
+
+
+def keep_noise(edit: Edit) -> None:
+    """Keeps the saved time stamps and random draws. Call it after the rules for samples and splits.
+
+    A value with another size also depends on the edit, and stays as those rules have decided.
+    """
+    for write in edit.having(State.WRITE):
+        difference = write.difference
+        if difference is None or not difference.is_noise or difference.old is None or write.keeps_order:
+            continue
+        old, new = write.nodes
+        if kinds.is_plain(write.saved) or old.shape == new.shape:
+            write.decide(State.KEEP, message("setting-kept"))

@@ -16,6 +16,7 @@ from reitos.autosave.setup.route import Route
 JOB = "job"  # these are file names in the job's folder
 CONTROL = "control"
 EDITED = "edited"
+VARIED = "varied"
 
 
 @dataclass
@@ -48,6 +49,7 @@ class Outcome:
     failure: Any = None  # the record of a message, if it has not reached the loop
     outline: bytes = b""  # of the control, pickled
     differences: list[bytes] = field(default_factory=list)  # of the edited side from each outline, pickled
+    varied: list[bytes] = field(default_factory=list)  # the same with other clocks and seeds, if that has run
     lacks_input: bool = False  # the control may have read a file without its saved contents
     read: set[str] = field(default_factory=set)  # files and folders
     unknown: list[str] = field(default_factory=list)  # those of them whose saved contents it lacked

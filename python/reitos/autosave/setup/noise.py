@@ -34,6 +34,7 @@ CLOCKS = "time", "monotonic", "perf_counter", "process_time"
 READINGS_MAX = 100_000  # for one site
 INTERMEDIARIES = {__name__, "random", "secrets", "uuid", "tempfile"}  # the site is their caller
 SEED = 0x5E1705  # unlike those that programs choose, and fixed so that a plan is the same each time
+VARIED_OFFSET_NS = (400 * 86400 + 3661) * 10**9  # changes every field of a date
 
 NOISE = Patch("The clocks of time and datetime, os.urandom, os.getpid, random.seed",
               "Only while a set-up runs again: gives its two runs the same values.")
@@ -58,9 +59,15 @@ class Noise:
     def __init__(self) -> None:
         self.readings: Readings = {}
         self._is_replaying = False
+        self._is_varied = False
         self._owner = 0, 0  # the run's process and main thread
         self._offsets: dict[str, int] = {}  # of the replayed clocks from the real ones
         self._draws: collections.Counter[str] = collections.Counter()
+
+    def vary(self) -> None:
+        """Gives this run another date, entropy, seed and process ID than the others. Call it before begin()."""
+        self._is_varied = True
+        self._offsets["time"] = VARIED_OFFSET_NS
 
     def begin(self, readings: Readings | None) -> None:
         """Starts to replay the control's readings, or to record if there are none."""
@@ -71,9 +78,8 @@ class Noise:
         for generator in random_generators.PYTHON, random_generators.NUMPY, random_generators.TORCH:
             import_hooks.when_imported(generator.module, self._seed)
 
-    @staticmethod
-    def _seed(module: Any) -> None:
-        random_generators.GENERATORS[module.__name__].seed(SEED)
+    def _seed(self, module: Any) -> None:
+        random_generators.GENERATORS[module.__name__].seed(SEED + self._is_varied)
 
     def _applies(self) -> bool:
         return self._owner == (_getpid(), threading.get_ident())
@@ -94,7 +100,7 @@ class Noise:
             return plain(size)
         site = _site()
         self._draws[site] += 1
-        return hashlib.shake_128(repr((site, self._draws[site])).encode()).digest(size)
+        return hashlib.shake_128(repr((site, self._draws[site], self._is_varied)).encode()).digest(size)
 
     def install(self) -> None:
         for clock in CLOCKS:
@@ -103,7 +109,8 @@ class Noise:
         replace(os, "urandom", self._draw)
         NOISE.replace(random, "_urandom", os.urandom)
         shared_pid = _getpid()
-        replace(os, "getpid", lambda plain: shared_pid if self._owner[0] == plain() else plain())
+        replace(os, "getpid",
+                lambda plain: shared_pid if self._owner[0] == plain() and not self._is_varied else plain())
         seed = random.Random.seed
 
         @functools.wraps(seed)

@@ -105,6 +105,7 @@ def run(work: Job, directory: str) -> tuple[Outcome, Outcome]:
             _has_exited(process, EXIT_S)
         control: Outcome | None = job.read(folder, job.CONTROL)
         edited: Outcome | None = job.read(folder, job.EDITED)
+        varied: Outcome | None = job.read(folder, job.VARIED)
     if control and not control.is_usable():
         raise SetUpFailed(from_record(control.failure))
     if control is None or edited is None:
@@ -113,4 +114,10 @@ def run(work: Job, directory: str) -> tuple[Outcome, Outcome]:
         raise SetUpFailed(from_record(edited.failure), is_caused_by_edit=True)
     if edited.sent != control.sent:
         raise SetUpFailed(message("set-up-needs-other-ranks"), is_caused_by_edit=True)
+    if control.lacks_input:
+        if varied is None:
+            raise SetUpFailed(message("set-up-died"))
+        if varied.failure:
+            raise SetUpFailed(from_record(varied.failure))
+        edited.varied = varied.differences
     return control, edited

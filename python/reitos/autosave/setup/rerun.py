@@ -162,8 +162,11 @@ class SetUp:
         return outcomes
 
     def _draft_settings(self, edited: Outcome, saved: scopes.Scopes) -> list[Change]:
+        comparisons = list(map(pickle.loads, edited.differences))
+        for comparison, varied in zip(comparisons, map(pickle.loads, edited.varied), strict=False):
+            comparison.mark_noise(varied)
         with self._corrections.previewing():
-            return transplant.find_changes(list(map(pickle.loads, edited.differences)), saved)
+            return transplant.find_changes(comparisons, saved)
 
     def _is_accepted(self) -> bool:
         return not self._inputs and self._corrections.is_accepted_by_option()

@@ -4,6 +4,9 @@ It isolates itself, imports the large libraries, and forks first the control and
 sides share the imports and the hash seed, and only one set-up is in memory at a time. Both find the same
 scratch files under the same paths. The workers of a side are killed when it ends.
 
+If the control has lacked a saved file, the savepoint is the reference, and its time stamps and random draws
+differ from any new run's. The edited side then runs once more with other clocks and seeds, which shows them.
+
 A control that fails may object to the saved run's outputs, as in "the folder exists already". It then gets a
 second try without them. If the supervisor's parent dies, SIGTERM makes it kill the side and empty the folder.
 """
@@ -80,8 +83,8 @@ class Supervisor:
         with self._around.files.plainly():
             shutil.copytree(self._files, self._first_files, symlinks=True)
 
-    def _run_side(self, control: Outcome | None) -> None:
-        self._side = SideRun(self._around, control)
+    def _run_side(self, name: str, control: Outcome | None = None) -> None:
+        self._side = SideRun(self._around, name, control)
         pid = os.fork()
         if not pid:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -95,14 +98,14 @@ class Supervisor:
 
     def _run_control(self) -> Outcome | None:
         around = self._around
-        self._run_side(None)
+        self._run_side(job.CONTROL)
         first: Outcome | None = job.read(around.folder, job.CONTROL)
         if first is None or first.is_usable() or not around.work.outputs:
             return first
         if code_of(from_record(first.failure)) == "set-up-trains":
             return first
         around.hides_outputs = True
-        self._run_side(None)
+        self._run_side(job.CONTROL)
         second: Outcome = job.read(around.folder, job.CONTROL)
         if not second.is_usable():
             job.write(around.folder, job.CONTROL, first)
@@ -110,8 +113,11 @@ class Supervisor:
 
     def run(self) -> None:
         control = self._run_control()
-        if control and control.is_usable():
-            self._run_side(control)
+        if control is None or not control.is_usable():
+            return
+        self._run_side(job.EDITED, control)
+        if control.lacks_input:
+            self._run_side(job.VARIED, control)
 
     def abandon(self, *arguments: object) -> NoReturn:
         session.kill(os.getsid(0))

@@ -68,9 +68,11 @@ def _may_be_read_later(path: str) -> bool:
 
 
 class SideRun:
-    """Runs the control, or the edited side if `control` is given."""
+    """Runs the control, or the edited side if `control` is given. `name` is that of its outcome's file."""
 
-    def __init__(self, around: Surroundings, control: Outcome | None) -> None:
+    def __init__(self, around: Surroundings, name: str, control: Outcome | None) -> None:
+        assert (control is None) == (name == job.CONTROL)
+        self._name = name
         self._around = around
         self._control = control
         self._side = around.work.edited if control else around.work.control
@@ -121,7 +123,11 @@ class SideRun:
         for name in [name for name in sys.modules if name.partition(".")[0] in self._around.work.own_modules]:
             del sys.modules[name]
         ambient.begin()
-        self._around.noise.begin(self._control.readings if self._control else None)
+        if self._name == job.VARIED:
+            self._around.noise.vary()
+            self._around.noise.begin(None)
+        else:
+            self._around.noise.begin(self._control.readings if self._control else None)
 
     def _begin_program(self) -> None:
         os.environ.update(offline.VARIABLES)  # a stored version has its own
@@ -167,6 +173,6 @@ class SideRun:
             outcome.folders = set(filter(os.path.isdir, overlay.made))
             outcome.sent = around.rank.sent.digest()
             outcome.readings = around.noise.readings
-            job.write(around.folder, job.EDITED if self._control else job.CONTROL, outcome)
+            job.write(around.folder, self._name, outcome)
         finally:
             os._exit(0)
