@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
-from reitos.script import Refused, dry_job, dry_run, in_cell, report
+from reitos.script import Refused, dry_run, in_cell, report
 from reitos.script.children import runs
 from reitos.script.job import Attempt
 from reitos.script.notify import notify
@@ -77,7 +77,7 @@ def main() -> None:
         if step and not step.is_discarded:
             launch.require_same_size(step.path, step.size, file)
         _provide_extension()
-        from reitos.script import run_identity, step_files
+        from reitos.script import dry_job, run_identity, step_files
         from reitos.script.run import Run
         from reitos.script.step_watch import StepWatch
         run = Run(script, file, data, kernel, int(control), interval, step.rank if step else None)

@@ -18,7 +18,6 @@ from typing import Any
 
 from reitos import programs
 from reitos.script import dry_run, job, report, step
-from reitos.state.common import continue_options
 from reitos.wording.messages import message
 
 SEARCH_PATHS = "PATH", "PYTHONPATH", "LD_LIBRARY_PATH"  # needed before the savepoint is loaded
@@ -37,6 +36,8 @@ def describe_start(started: step.Step | None) -> dict[str, Any] | None:
 
 def _show_plan(path: str, record: dict[str, Any], store_options: list[str]) -> int:
     """Runs the dry run of one step, and returns its exit code."""
+    programs.provide_extension()
+    from reitos.state.common import continue_options
     start = record["start"]
     report(message("dry-run-as-last-started", program=record["script"]))
     no_attempt = os.path.join(os.path.dirname(path), "no-attempt")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, NoReturn
 
+from reitos import programs
 from reitos.wording import messages
 from reitos.wording.messages import message
 
@@ -42,6 +43,7 @@ def show(preview: Preview) -> None:
 
 
 def show_without_plan(outcome: str, reason: str) -> None:
+    programs.provide_extension()
     from reitos.autosave.planning.report import Preview  # the hook starts without it
     show(Preview.without_plan(outcome, reason))
 

@@ -17,9 +17,6 @@ from typing import Any
 from reitos.resources import job_values
 from reitos.script import Refused, job
 from reitos.script.source import Script
-from reitos.state.common import mark
-from reitos.state.daemon.channel import Closed
-from reitos.state.daemon.link import NO_ANSWER
 from reitos.wording.messages import has_code, message, reason_of
 
 BYTES_MAX = 16 << 20
@@ -95,6 +92,10 @@ class RunFile:
 
     def advise(self, failure: Exception | str) -> str:
         """Returns what to do about an error or its message. A time-out is no reason to give up saved work."""
+        # This file is imported before the extension that these need has been built.
+        from reitos.state.common import mark
+        from reitos.state.daemon.channel import Closed
+        from reitos.state.daemon.link import NO_ANSWER
         if isinstance(failure, Closed) or mark.given_up:
             return message("try-run-again")
         if isinstance(failure, Exception):

@@ -3,6 +3,7 @@
 import json
 import os
 import stat
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -149,3 +150,10 @@ def test_a_kernel_that_connects_late_is_restored(daemon_factory):
     nb.calm()
     nb.kill(pid)
     assert nb.text("print(a)") == "[1]"
+
+
+@pytest.mark.parametrize("module", ["command", "entry", "job_end", "dry_job"])
+def test_entry_points_of_scripts_load_before_the_extension_is_built(module):
+    code = f"import sys, reitos.script.{module}; print('reitos._state' in sys.modules)"
+    env = dict(os.environ, PYTHONPATH=str(BUILD / "python"))
+    assert subprocess.check_output([PYTHON, "-c", code], env=env, text=True) == "False\n"
