@@ -12,7 +12,7 @@ from variations import quick_and_extended
 
 QUICK = {
     "cell-settings": (*range(9), 162),  # the last one has a time stamp, and cannot run the old set-up
-    "script-settings": (0, 1, 5, 6),  # 5 deletes a file that the old set-up needs
+    "script-settings": (0, 1, 5, 6, 285),  # 5 deletes a file that the set-up needs; 285 edits a comprehension
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module
 }

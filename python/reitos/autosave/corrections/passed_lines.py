@@ -139,7 +139,7 @@ class FrameEdit:
             return False
         if list(map(type, targets)) != [ast.Name]:
             return False
-        [name] = edits.bindings(node)
+        [name] = edits.bindings(targets[0])  # the value may bind names too, as a comprehension does
         declared = [part.names for part in ast.walk(self._body.root)
                     if isinstance(part, (ast.Global, ast.Nonlocal))]
         if edits.bindings(self._body.root).count(name) != 1 or any(name in names for names in declared):
