@@ -134,7 +134,7 @@ class KernelKeeper(Keeper):
         self.final_save.install()
         hooks.detach_children(self.link, self.queue, self.changes)
         if not self.host.is_guest:
-            hooks.advertise_feature(kernel, self.link)
+            hooks.advertise_feature(kernel, self.link, self.recovery.state.continues)
 
     def hear(self, message, files):
         super().hear(message, files)

@@ -168,8 +168,12 @@ def detach_children(link: Link, queue: SaveQueue, changes: Changes) -> None:
     FORKS.install(os.register_at_fork, after_in_child=detach)
 
 
-def advertise_feature(kernel: Any, link: Link) -> None:
-    """The shim reads kernel_info once, so a kernel that first reaches the daemon later must notify it."""
+def advertise_feature(kernel: Any, link: Link, replaces_process: bool) -> None:
+    """Reports to the shim that the next process is to restore, should this one crash.
+
+    A process that replaces another has saved state even if it cannot reach the daemon. The shim reads
+    kernel_info once, so any other that first reaches the daemon later must notify it.
+    """
     notify = functools.partial(kernel.session.send, kernel.iopub_socket, "reitos_keeps_state", {})
     link.first_accepted.subscribe(notify)
     plain = type(kernel).kernel_info
@@ -178,7 +182,7 @@ def advertise_feature(kernel: Any, link: Link) -> None:
         before = random.getstate()  # IPython draws its tip of the day
         info = dict(plain.fget(kernel))
         random.setstate(before)
-        if link.accepted and not link.refused:
+        if (link.accepted or replaces_process) and not link.refused:
             info["supported_features"] = [*info.get("supported_features", ()), FEATURE]
         return info
 

@@ -14,7 +14,7 @@ from daemon import VENV
 from kernel_faults import FAULTS, FaultyNotebook
 from live_notebook import has_exited
 from variations import quick_and_extended
-from waiting import wait_until
+from waiting import DEADLINE, wait_until
 
 SEEDS = range(4 * len(FAULTS))
 USE_DEVICES = "import reitos; reitos.devices()"
@@ -115,6 +115,18 @@ def test_second_crash_before_the_connection(daemon):
     with unreachable_store(daemon):
         nb.inject("kill_kernel")
         nb.wait_log("no connection to the daemon")
+        nb.inject("kill_kernel")
+    nb.check()
+
+
+@pytest.mark.extended
+def test_second_crash_after_giving_up_on_the_store(daemon):
+    nb = FaultyNotebook(daemon, Random(0))
+    nb.send()
+    nb.check()
+    with unreachable_store(daemon):
+        nb.inject("kill_kernel")
+        nb.run("pass", timeout=60 + DEADLINE)  # the process first waits for a minute
         nb.inject("kill_kernel")
     nb.check()
 
