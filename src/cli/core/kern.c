@@ -7,6 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/io/loop.h"
+#include "base/process/proc.h"
 #include "base/process/stop_cause.h"
 #include "base/process/stop_deadline.h"
 #include "base/sys.h"
@@ -45,6 +46,7 @@ struct kern {
     struct err why;
     void (*stopped)(void *arg);
     void *stopped_arg;
+    int64_t cpu_us; /* at the last call of kern_has_progressed() */
 };
 
 static char *relay_folder; /* or NULL */
@@ -449,6 +451,33 @@ void kern_send(struct kern *k, struct jmsg *m)
 {
     if (!k->ended)
         shimc_send(k->shim, k->id, m);
+}
+
+struct work {
+    int64_t cpu_us;
+    bool is_active;
+};
+
+static void add_work(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    (void)depth;
+    struct work *work = arg;
+    struct proc_stat status;
+    if (thread != pid || !proc_stat(pid, thread, &status))
+        return;
+    work->cpu_us += status.cpu_us;
+    work->is_active |= status.state == 'R' || status.state == 'D';
+}
+
+bool kern_has_progressed(struct kern *k)
+{
+    struct work work = {0};
+    pid_t pid = (pid_t)json_get_int(k->model, "pid", 0);
+    if (pid > 0)
+        proc_walk(pid, true, add_work, &work);
+    bool has_computed = work.cpu_us != k->cpu_us;
+    k->cpu_us = work.cpu_us;
+    return has_computed || work.is_active;
 }
 
 void kern_interrupt(struct kern *k)

@@ -71,6 +71,9 @@ void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg);
 /* The same, not at once, and for a cause of base/process/stop_cause.h. */
 void kern_stop_because(struct kern *k, const char *cause, void (*done)(void *arg), void *arg);
 void kern_resume(struct kern *k);
+/* Returns whether the main thread of the kernel, or of a child such as its compiler, has computed
+ * since the last call, or now waits for a processor or a disk. */
+bool kern_has_progressed(struct kern *k);
 /* Takes the kernel `id` from the command that owns it, gives it `annotation` (borrowed) and kills
  * the present one. `done` gets its model and must call kern_rewind(); after an error, nothing has
  * changed. It is not called after kern_stop(). */

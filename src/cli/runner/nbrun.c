@@ -18,7 +18,8 @@
 #include "wire/nb.h"
 #include "wire/nb_widgets.h"
 
-#define INFO_MS 60000      /* for the kernel to answer its first request */
+#define INFO_MS 60000      /* without progress, for the kernel to answer its first request */
+#define INFO_WAITS_MAX 60  /* of that length, for a kernel that computes for ever */
 #define INTERRUPT_MS 10000 /* for a cell to end after an interrupt */
 #define TICK_MS 200        /* of the progress line */
 
@@ -58,6 +59,7 @@ struct nbrun {
     int dirty;        /* outputs arrived since the last save */
     int ending;       /* exit code once the cell has ended; 0: goes on */
     int over;         /* `done` was called */
+    int info_waits;   /* periods of INFO_MS that have passed */
     char *headline;   /* source of the running cell */
     struct loop_timer *tick, *deadline;
 };
@@ -577,6 +579,11 @@ static void no_info(void *arg)
 {
     struct nbrun *r = arg;
     r->deadline = loop_timer_stop(r->deadline);
+    /* A kernel that restores answers only after it has imported the notebook's libraries. */
+    if (++r->info_waits < INFO_WAITS_MAX && r->conf.has_progressed(r->conf.arg)) {
+        r->deadline = loop_timer_start(r->loop, INFO_MS, 0, no_info, r);
+        return;
+    }
     progress_note(&r->progress,
                   "The kernel did not respond; check reitos ps and the kernel's stderr.log.");
     finish(r, 1);

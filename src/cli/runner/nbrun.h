@@ -33,6 +33,7 @@ struct nbrun_conf {
     struct run_steps steps;
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);
+    bool (*has_progressed)(void *arg); /* as kern_has_progressed() */
     /* Once: 0 when all cells ran, else the exit code. `now`: a cell still runs, kill the kernel. */
     void (*done)(void *arg, int code, int now);
     void *arg;

@@ -379,6 +379,12 @@ static void on_interrupt(void *arg)
     kern_interrupt(r->kern);
 }
 
+static bool has_progressed(void *arg)
+{
+    struct run *r = arg;
+    return kern_has_progressed(r->kern);
+}
+
 static void on_up(void *arg, json_t *model)
 {
     struct run *r = arg;
@@ -511,6 +517,7 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
                             .steps = steps,
                             .send = on_send,
                             .interrupt = on_interrupt,
+                            .has_progressed = has_progressed,
                             .done = on_done,
                             .arg = r};
     int rc = cli_number(c, "timeout", 0, &nc.timeout_s, e);
