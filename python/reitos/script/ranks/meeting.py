@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from reitos.script.ranks.agreement import Board
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.store import Store
+from reitos.state.common.own_time import PeerTime, siblings_and_children
 from reitos.wording.messages import message
 
 Result = TypeVar("Result")
@@ -47,10 +48,11 @@ def count_restarts(store: Store, job: Job, program: str, seconds: float) -> int:
     dead rank's signature never counts. Raises Absent, for all ranks or for none.
     """
     key, token = f"/reitos/starts/{_digest(program)}", os.urandom(8).hex()
-    deadline, has_opened = time.monotonic() + seconds, False
+    waited = PeerTime(siblings_and_children())
+    has_opened = False
     last = store.swap(key, b"", json.dumps({"number": -1, "tokens": {}, "state": FAILED}).encode())
     while True:
-        call, is_late = json.loads(last), time.monotonic() >= deadline
+        call, is_late = json.loads(last), waited.has_reached(seconds)
         has_signed = call["tokens"].get(str(job.rank)) == token
         if has_signed and call["state"] == FULL:
             return int(call["number"])
@@ -122,9 +124,10 @@ class Meeting:
     def exchange(self, topic: str, value: object, seconds: float) -> list[Any]:
         """Posts and waits for all. A late rank's value is None for everyone, including itself."""
         self.post(topic, value)
-        deadline, values = time.monotonic() + seconds, []
+        waited = PeerTime(siblings_and_children())  # the ranks may not have named their processes yet
+        values = []
         for key in (f"{topic}/{rank}" for rank in range(self._job.size)):
-            while self._swap(key, UNSET, UNSET) == UNSET and time.monotonic() < deadline:
+            while self._swap(key, UNSET, UNSET) == UNSET and not waited.has_reached(seconds):
                 time.sleep(POLL_S)
             values.append(json.loads(self._swap(key, b"", ABSENT)))
         return values

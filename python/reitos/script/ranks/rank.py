@@ -6,6 +6,7 @@ collective. The main thread waits at boundaries and saves. No collective is adde
 A round that takes too long is abandoned, with one notice per cause. If the launcher's store is lost, or the
 job uses something that cannot be saved, it runs on without further savepoints, and keeps those that it has.
 They soon become stale (autosave/checks), so that they cannot displace what the job writes from then on.
+The limits of a round do not count the time in which a rank on this host waits for a processor.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.ranks.store import LauncherStore
 from reitos.script.run_file import RunFile
 from reitos.state.adapters import _torch_distributed as distributed
+from reitos.state.common.own_time import PeerTime
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -114,7 +116,8 @@ class RankProcess:
         self._warning = ""  # what is not protected across hosts
         self._attempt, self._last_number = "", 0  # see agreement.name_generation()
         self._round, self._is_open = 0, False  # the latest that the timer has seen
-        self._expires = self._next_round = self._next_watch = 0.0  # monotonic
+        self._round_time = PeerTime([])
+        self._next_round = self._next_watch = 0.0  # monotonic
         self._alone_since: float | None = None  # when another rank was seen to have ended
         self._waited = 0.0  # in that round
         self._reason = ""  # why it last passed a boundary in that round
@@ -349,7 +352,7 @@ class RankProcess:
     def _follow(self, board: Board) -> None:
         now, interval = time.monotonic(), self._cell.schedule.interval
         if board.round != self._round:
-            self._expires = now + max(ROUND_MIN_S, 2 * interval)
+            self._round_time = PeerTime(self._pids)
             self._waited, self._reason, self._next_watch = 0.0, "", now
         if self._is_open and board.phase == IDLE:  # without this, an abandoned round would open again at once
             self._next_round = max(self._next_round, now + self._waited / RESUMABLE_SHARE)
@@ -359,11 +362,14 @@ class RankProcess:
             self._alone_since = math.inf
             self._cell.protection.report(message("rank-has-ended", rank=board.ended))
         self._round, self._is_open = board.round, board.phase == MEETING and not self._has_left
-        if self._is_open and (now >= self._expires or self._waited >= WAITING_MAX_S):
+        if self._is_open and self._has_round_expired():
             self._abandon(board.round, MEETING)
         elif self._is_open and now >= self._next_watch:
             self._next_watch = now + WATCH_S
             self._cell.poll()
+
+    def _has_round_expired(self) -> bool:
+        return self._round_time.has_reached(max(ROUND_MIN_S, 2 * self._cell.schedule.interval))
 
     def _abandon(self, number: int, phase: str) -> None:
         """From either thread."""
@@ -422,20 +428,22 @@ class RankProcess:
 
     def _wait(self, number: int) -> tuple[Board, Advice]:
         rank, counts, stock = self._job.rank, process_groups.counts(), self._safe_generations(self._stock)
-        started, advice = time.monotonic(), Advice.WAIT
+        waited = PeerTime(self._pids)
         patience = math.inf if self._cell.schedule.urgent else PATIENCE_S  # the stop has its own deadline
         try:
-            while time.monotonic() < min(started + patience, self._expires):
+            while not waited.has_reached(patience) and not self._has_round_expired():
                 board, advice = self._change(lambda board: board.wait(rank, number, counts, stock))
                 if advice is not Advice.WAIT:
                     return board, advice
+                if self._waited >= WAITING_MAX_S:  # only now, so that this rank is not named as absent
+                    self._abandon(number, MEETING)
                 time.sleep(WAIT_POLL_S)
             return self._change(lambda board: board.give_way(rank, number))
         except KeyboardInterrupt:  # the others must not count on this rank
             self._change(lambda board: board.abandon(number, MEETING) or board.abandon(number, SAVING))
             raise
         finally:
-            self._waited += time.monotonic() - started
+            self._waited += waited.read()
 
     def find_obstacle(self) -> str | None:
         assert self._agreed
@@ -457,12 +465,13 @@ class RankProcess:
 
     def part(self, is_resumable: bool) -> None:
         assert self._agreed
-        rank, number, deadline = self._job.rank, self._agreed.round, time.monotonic() + CAPTURE_S
+        rank, number = self._job.rank, self._agreed.round
+        waited = PeerTime(self._pids)
         try:  # a rank that is stopping exits here, and so changes no file
             exits = is_resumable and self._cell.schedule.urgent
             board, _ = self._change(lambda board: board.note_captured(rank, number, exits))
             while board.is_in(number, SAVING) and not (is_resumable and self._cell.schedule.urgent):
-                if time.monotonic() >= deadline:
+                if waited.has_reached(CAPTURE_S):
                     self._abandon(number, SAVING)
                 time.sleep(WAIT_POLL_S)
                 board, _ = self._change(lambda board: None)

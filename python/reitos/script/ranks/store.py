@@ -15,10 +15,13 @@ import socket
 import struct
 from typing import Protocol
 
+from reitos.state.common import own_time
+
 VALIDATE, COMPARE_SET, MAGIC = 0, 2, 0x3C85F7CE
 SIZE = struct.Struct("=Q")
 VALUE_BYTES_MAX = 8 << 20  # the server's own limit
 ANSWER_S = 20
+EXTENSIONS_MAX = 30  # of that time, while the launcher waits for a processor or a disk
 PROBES = (b"a", b"b", b"a"), (b"", b"c", b"c"), (b"a", b"d", b"c"), (b"c", b"e", b"e")  # with their answers
 OTHER_PROTOCOL = "it has another protocol than PyTorch 2's TCPStore"
 
@@ -69,12 +72,23 @@ def _swap(connection: socket.socket, key: str, expected: bytes, desired: bytes) 
     return _receive(connection, size)
 
 
+def _receive_part(connection: socket.socket, size: int) -> bytes:
+    """Returns the next bytes. A time-out ends the job's saving, so a slow launcher gets more time."""
+    for _ in range(EXTENSIONS_MAX):
+        try:
+            return connection.recv(size)
+        except TimeoutError:
+            if not own_time.is_working(os.getppid()):
+                raise
+    return connection.recv(size)
+
+
 def _receive(connection: socket.socket, size: int) -> bytes:
     if size > VALUE_BYTES_MAX:
         raise ConnectionError(OTHER_PROTOCOL)
     data = b""
     while len(data) < size:
-        part = connection.recv(size - len(data))
+        part = _receive_part(connection, size - len(data))
         if not part:
             raise ConnectionError("the connection was closed")
         data += part

@@ -11,6 +11,7 @@ import contextlib
 import os
 import resource
 import time
+from collections.abc import Iterable
 
 
 def _read(path: str) -> bytes:
@@ -18,10 +19,10 @@ def _read(path: str) -> bytes:
         return file.read(4096)
 
 
-def _queued_seconds() -> float:
-    """Returns how long this thread has waited for a processor, or 0 if the system does not say."""
+def _queued_seconds(task: int | str = "thread-self") -> float:
+    """Returns how long a thread has waited for a processor, or 0 if the system does not say."""
     try:
-        return int(_read("/proc/thread-self/schedstat").split()[1]) / 1e9
+        return int(_read(f"/proc/{task}/schedstat").split()[1]) / 1e9
     except (OSError, IndexError):
         return 0.0
 
@@ -53,6 +54,35 @@ class OwnTime:
             passed = max(passed, self._clock_s - clock_s)
         self._seconds += min(passed, self._step_s)
         return self._seconds
+
+
+class PeerTime:
+    """A stopwatch for a wait for other processes. Any thread may read it.
+
+    It leaves out the longest time for which the main thread of one of them has waited for a processor.
+    """
+
+    def __init__(self, pids: Iterable[int]) -> None:
+        self._started = time.monotonic()
+        self._queued = {pid: _queued_seconds(pid) for pid in pids}
+
+    def read(self) -> float:
+        """Returns the seconds since the start, less the delay of the processes that are still running."""
+        delays = [_queued_seconds(pid) - before for pid, before in self._queued.items()]
+        return max(0.0, time.monotonic() - self._started - max([0.0, *delays]))
+
+    def has_reached(self, seconds: float) -> bool:
+        """Returns whether read() is at least `seconds`. It reads no file while that is impossible."""
+        return time.monotonic() - self._started >= seconds and self.read() >= seconds
+
+
+def siblings_and_children() -> list[int]:
+    """Returns this process, and those that it or its parent has started from the main thread."""
+    pids = [os.getpid()]
+    for parent in os.getppid(), os.getpid():
+        with contextlib.suppress(OSError):  # Linux may be built without this file
+            pids += map(int, _read(f"/proc/{parent}/task/{parent}/children").split())
+    return pids
 
 
 def is_working(pid: int) -> bool:
