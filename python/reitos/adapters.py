@@ -161,6 +161,13 @@ class Adapter:
         """Decorates a function that returns the attributes to save. A restore runs no constructor."""
         return self._rule("attributes", classes)
 
+    def from_buffer(self, cls: str, arguments: Callable[[Any], tuple[Any, ...]]) -> None:
+        """Declares that a native class has no state but its constructor's arguments and its writable buffer.
+
+        `arguments` reads the former from an instance. Subclasses are not covered.
+        """
+        self._rule("from_buffer", (cls,))(arguments)
+
     def vouch(self, *classes: str) -> None:
         """Declares that these native classes' own reducers are complete. `module.*` covers a whole package."""
         self._vouched.update(classes)

@@ -9,7 +9,8 @@ from daemon import BUILD, REPO, Daemon
 from idle_notebook import Sleeper
 from ml_sessions import crash
 
-# Its reducer omits every setting. `volume` is a member, `pitch` a getset, and `serial` is read-only.
+# A Tape has a buffer, which is read-only at length 1, and no reducer.
+# A Horn's reducer omits every setting. `volume` is a member, `pitch` a getset, and `serial` is read-only.
 EXTENSION = r"""
 #include <Python.h>
 #include <structmember.h>
@@ -25,11 +26,20 @@ static PyGetSetDef getset[] = {{"pitch", (getter)get_pitch, (setter)set_pitch},
 static PyMethodDef methods[] = {{"__reduce__", reduce, METH_NOARGS}, {0}};
 static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0) "horns.Horn", sizeof(Horn),
     .tp_new = PyType_GenericNew, .tp_members = members, .tp_getset = getset, .tp_methods = methods};
+typedef struct { PyObject_HEAD int volume, length; char notes[8]; } Tape;
+static int init(Tape *t, PyObject *a, PyObject *k) { return PyArg_ParseTuple(a, "i", &t->length) - 1; }
+static int view(PyObject *t, Py_buffer *b, int flags)
+{
+    return PyBuffer_FillInfo(b, t, ((Tape *)t)->notes, ((Tape *)t)->length, ((Tape *)t)->length == 1, flags);
+}
+static PyBufferProcs buffer = {view};
+static PyTypeObject tape = {PyVarObject_HEAD_INIT(NULL, 0) "horns.Tape", sizeof(Tape),
+    .tp_new = PyType_GenericNew, .tp_init = (initproc)init, .tp_members = members, .tp_as_buffer = &buffer};
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "horns", NULL, -1};
 PyMODINIT_FUNC PyInit_horns(void)
 {
     PyObject *module = PyModule_Create(&definition);
-    return PyModule_AddType(module, &type) < 0 ? NULL : module;
+    return PyModule_AddType(module, &type) < 0 || PyModule_AddType(module, &tape) < 0 ? NULL : module;
 }
 """
 
@@ -70,6 +80,23 @@ def test_unverified_type_keeps_its_properties_and_its_kernel_awake(nb):
 def test_vouched_type_sleeps(nb):
     nb.run("import horns, reitos.adapters as a; a.Adapter('horns').vouch('horns.*'); horn = horns.Horn()")
     nb.sleeps()
+
+
+def test_declared_type_returns_from_its_arguments_and_buffer(nb):
+    nb.run("""
+import horns, numpy, reitos.adapters
+adapter = reitos.adapters.Adapter("horns")
+adapter.from_buffer("horns.Tape", lambda tape: (min(len(memoryview(tape)), 4),))
+tape, read_only, misdeclared = horns.Tape(4), horns.Tape(1), horns.Tape(5)
+tape.volume = 11
+view, array, flat = memoryview(tape), numpy.asarray(tape), numpy.frombuffer(tape, "u1")
+view[:] = b"abcd"
+""")
+    crash(nb)
+    notice = nb.shown(nb.run("pass"))
+    assert "read_only" in notice and "misdeclared" in notice
+    assert nb.text("print({'read_only', 'misdeclared'} & globals().keys())") == "set()"
+    assert nb.text("view[0] = array[1] = flat[2] = 120; print(bytes(tape), tape.volume)") == "b'xxxd' 11"
 
 
 def test_unsaveable_comm_does_not_lose_the_others(nb):

@@ -11,12 +11,20 @@ import sys
 from typing import Any
 
 from reitos.adapters import Unsaveable
+from reitos.state.objects import native_buffers
 from reitos.state.objects.built_in import BuiltIn
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("pygame", tested="2.5")
+adapter.from_buffer("pygame.mask.Mask", lambda mask: (mask.get_size(),))
 
 SUBSYSTEMS = "pygame.display", "pygame.font"  # drawing needs them, and starting them opens no window
+
+
+def _read_arguments(surface: Any) -> tuple[Any, ...]:
+    masks = surface.get_masks()
+    flags = sys.modules["pygame"].SRCALPHA if masks[3] else 0
+    return surface.get_size(), flags, surface.get_bitsize(), masks
 
 
 def _read_settings(surface: Any) -> dict[str, Any]:
@@ -40,9 +48,8 @@ def reduce_surface(surface: Any) -> tuple[Any, ...]:
         return restore_subsurface, (parent, surface.get_offset(), surface.get_size(), settings)
     if surface.get_locked() or surface.get_flags() & pygame.PREALLOC:
         raise Unsaveable(stored_reason("unsaved-shared-pixels"))
-    masks = surface.get_masks()
-    arguments = surface.get_size(), pygame.SRCALPHA if masks[3] else 0, surface.get_bitsize(), masks
-    return restore_surface, (type(surface), arguments, surface.get_buffer().raw, settings)
+    rebuild, parts, _ = native_buffers.reduce(_read_arguments, surface, "get_buffer")
+    return rebuild, parts, (surface.get_masks(), settings), None, None, finish_surface
 
 
 @adapter.exact_reducer("pygame.time.Clock")
@@ -60,13 +67,11 @@ def _with_settings(surface: Any, settings: dict[str, Any]) -> Any:
     return surface
 
 
-def restore_surface(cls: type, arguments: tuple[Any, ...], pixels: bytes, settings: dict[str, Any]) -> Any:
-    surface = cls(*arguments)
-    if surface.get_buffer().length != len(pixels) or surface.get_masks() != arguments[-1]:
+def finish_surface(surface: Any, state: tuple[tuple[int, ...], dict[str, Any]]) -> None:
+    masks, settings = state
+    if surface.get_masks() != masks:
         raise ValueError("the surface has another pixel format than before")
-    if pixels:
-        surface.get_buffer().write(pixels)
-    return _with_settings(surface, settings)
+    _with_settings(surface, settings)
 
 
 def restore_subsurface(parent: Any, offset: tuple[int, int], size: tuple[int, int],

@@ -27,6 +27,7 @@ state_files = files(
   'lossy_reducers.py',
   'model_references.py',
   'mypyc_objects.py',
+  'native_buffers.py',
   'native_properties.py',
   'native_types.py',
   'numpy_objects.py',

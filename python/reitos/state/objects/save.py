@@ -53,6 +53,7 @@ from reitos.state.objects import (
     held_credentials,
     lossy_reducers,
     mypyc_objects,
+    native_buffers,
     native_types,
     numpy_objects,
     open_files,
@@ -182,7 +183,6 @@ class Handlers:
         """How one variable is written must not depend on the failures of others."""
         self.placeholders.begin(name == self.variable)
         findings.begin_variable(name)
-        service_threads.between_variables()
         if name != self.variable:
             self.variable, self.deferred = name, None
             self.fallbacks.clear()
@@ -317,6 +317,10 @@ class Handlers:
             return BY_REFUSAL, rule.function()
         if rule.kind == "reducer":
             return BY_HANDLER, functools.partial(self.reduced, rule.apply)
+        if rule.kind == "from_buffer":
+            if adapters.rule_for(tp) is not rule or tp in copyreg.dispatch_table:
+                return None
+            return BY_HANDLER, lambda v: (AS_REDUCE, native_buffers.reduce(rule.apply, v))
         applies = self.by_class(tp)[0] == BY_PLAIN if rule.kind == "trimmed" else solid_base(tp) is object
         return (BY_HANDLER, functools.partial(self.trimmed, rule.apply)) if applies else None
 
@@ -405,6 +409,8 @@ class Handlers:
             if id(v) not in self.shared:
                 self.shared[id(v)] = shared_memory.as_array(v)
             return self.shared[id(v)]
+        if native_buffers.is_declared(v):
+            return native_buffers.as_array(v)
         return getattr(v, "base", None)
 
     def is_code(self, v):

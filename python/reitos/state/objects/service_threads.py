@@ -6,8 +6,8 @@ A *service* is a daemon thread that works for an object of a library, and waits 
 1. Before the encoding, held() gives a thread that is at work some time to become idle.
 2. A thread that waits for an event, a queue or a condition is parked: if its wait times out, it goes on only
    after the encoding. A notification still wakes it, so that a reducer can ask it to flush.
-   If that happens while its variable is written, require_undisturbed() raises Disturbed, and the caller
-   encodes again.
+   If that happens to a thread that is saved, require_undisturbed() raises Disturbed, and the caller encodes
+   again. After that check, no reducer runs, so the thread is *pinned*: not even a notification wakes it.
 3. A thread in time.sleep() is parked before its next line (line_gate.py).
 
 A savepoint keeps the services parked until it has also noted the state of their files, and saves only those.
@@ -29,7 +29,7 @@ import traceback
 import types
 import weakref
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from reitos.patches.patching import Patch
@@ -65,8 +65,7 @@ class Service:
     condition: Any = None  # None if the thread sleeps
     waiter: object = None  # its entry among the condition's waiters
     gate: LineGate | None = None  # that holds a sleeping thread
-    is_in_variable: bool = False
-    is_disturbed: bool = False
+    is_saved: bool = False  # by the encoding in progress
 
     def is_still(self) -> bool:
         """Returns whether the thread has not run since it was found idle."""
@@ -76,6 +75,8 @@ class Service:
 
 
 _of_savepoint: list[Service] | None = None  # those that the savepoint in progress has parked
+_savepoint_parking = contextlib.ExitStack()  # releases them
+_pinned: set[int | None] = set()  # identifiers of threads
 _held: dict[int, Service] = {}  # by id() of the thread
 _has_outlasted: weakref.WeakSet[threading.Thread] = weakref.WeakSet()  # not waited for until it is seen idle
 
@@ -169,12 +170,15 @@ def _park(condition: Any, stack: contextlib.ExitStack) -> None:
 
 
 def _wake_later(wake: Any, is_over: threading.Event, state: object) -> None:
-    """Delays the end of a wait that has timed out. It runs in the thread that has waited."""
+    """Delays the end of a wait that has timed out, or whose thread is pinned. It runs in that thread."""
     service = None
     if threading.current_thread().daemon:
         service = _as_waiting(threading.current_thread(), sys._getframe(1))
     deadline = time.monotonic() + PARKED_MAX_S
-    while service is not None and service.is_still() and time.monotonic() < deadline:
+    while time.monotonic() < deadline:
+        is_notified = service is None or not service.is_still()
+        if is_notified and threading.get_ident() not in _pinned:
+            break
         if is_over.wait(POLL_S):
             break
     wake(state)
@@ -225,7 +229,8 @@ def _park_all(threads: list[threading.Thread], is_patient: bool, stack: contextl
 def parked() -> Iterator[None]:
     """Surrounds a savepoint, from before it notes the state of the files."""
     global _of_savepoint
-    with contextlib.ExitStack() as stack:
+    with _savepoint_parking as stack:
+        stack.callback(_pinned.clear)
         _of_savepoint = _park_all(threading.enumerate(), True, stack)
         try:
             yield
@@ -234,11 +239,14 @@ def parked() -> Iterator[None]:
 
 
 def _park_for_encoding(stack: contextlib.ExitStack) -> list[Service]:
+    _pinned.clear()
     if _of_savepoint is None:
+        stack.callback(_pinned.clear)
         return _park_all(threading.enumerate(), findings.are_wanted(), stack)
     sleeping = [service for service in _of_savepoint if service.gate and service.is_still()]
     waiting = [service.thread for service in _of_savepoint if service.gate is None]  # a flush may wake them
-    return sleeping + _park_all(waiting, True, stack)
+    _of_savepoint[:] = sleeping + _park_all(waiting, True, _savepoint_parking)
+    return [replace(service) for service in _of_savepoint]  # each encoding notes anew which are saved
 
 
 @contextlib.contextmanager
@@ -253,18 +261,12 @@ def held() -> Iterator[None]:
             _held.clear()
 
 
-def between_variables() -> None:
-    """Notes the services that have run while the encoder wrote the variable that holds them."""
-    for service in _held.values():
-        if service.is_in_variable and not service.is_still():
-            service.is_disturbed = True
-        service.is_in_variable = False
-
-
 def require_undisturbed() -> None:
-    """Raises Disturbed if the encoder, which has written all variables, may have seen half of a change."""
-    between_variables()
-    if any(service.is_disturbed for service in _held.values()):
+    """Pins the saved services once all variables are encoded. Raises Disturbed if one of them has run."""
+    saved = [service for service in _held.values() if service.is_saved]
+    _pinned.update(service.thread.ident for service in saved)  # first, or one could wake after its check
+    if not all(service.is_still() for service in saved):
+        _pinned.clear()
         raise Disturbed
 
 
@@ -284,7 +286,7 @@ def returns_with_owner(thread: threading.Thread) -> bool:
 def reduce(thread: Any) -> How | None:
     """Returns how to save an object, if it is a service or a restored one that has not started yet."""
     if service := _held.get(id(thread)):
-        service.is_in_variable = True
+        service.is_saved = True
     elif not restored_threads.is_pending(thread):
         return None
     vars(thread).setdefault(restored_threads.IDENTITY, os.urandom(8).hex())
@@ -300,7 +302,7 @@ def condition(layout: by_attributes.Layout, v: Any) -> How:
     if not services:
         return AS_FIELDS, *layout.fields(v)
     for service in services:
-        service.is_in_variable = True
+        service.is_saved = True
     waiters = [service.waiter for service in services]
     attributes = dict(vars(v))
     wake = attributes.pop(WAKE).args[0]
