@@ -1,7 +1,10 @@
 """A library whose objects have daemon threads, for test_surroundings.py."""
 
 import collections
+import contextlib
+import os
 import queue
+import sqlite3
 import sys
 import threading
 import time
@@ -52,6 +55,12 @@ class Sender:
             with self.changed:
                 while self.rows.empty():
                     self.changed.wait()
+            self.flush()
+
+    def on_notification(self):
+        while True:
+            with self.changed:
+                self.changed.wait()
             self.flush()
 
     def after_sleep(self):
@@ -116,6 +125,28 @@ class Starter(dict):
                     break
                 time.sleep(0.001)
         return dict, ()
+
+
+class Flusher(dict):
+    """Wakes a Writer in the middle of a save, once, and waits until it has written its rows."""
+
+    def __reduce__(self):
+        writer = Starter.writer
+        if writer and writer.rows.qsize() and not writer.may_write:
+            writer.may_write = True
+            with writer.changed:
+                writer.changed.notify()
+            writer.finish()
+        return dict, ()
+
+
+def track(row):
+    """Logs to paths that the caller has no say in."""
+    with open("tracked", "a") as file:
+        file.write(str(row))
+    os.makedirs(".cache", exist_ok=True)
+    with contextlib.closing(sqlite3.connect(".cache/runs.db")) as database:
+        database.executescript(f"create table if not exists rows (x); insert into rows values ({row})")
 
 
 def init():

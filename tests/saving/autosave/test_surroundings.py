@@ -55,6 +55,20 @@ def test_sleeping_thread_writes_nothing_during_a_savepoint(nb):
     assert (nb.folder / "rows").read_text() == "012345"
 
 
+def test_thread_that_wakes_after_its_variable_was_saved_repeats_no_row(nb):
+    nb.run_until_killed("early = library.Starter.writer = library.Writer('on_notification')\n"
+                        "late = library.Flusher()\n" + LOOP.format("early.rows.put(step)"))
+    nb.run("%reitos continue")
+    nb.run("early.may_write = True; early.flush()")
+    assert (nb.folder / "rows").read_text() == "012345"
+
+
+def test_rows_at_a_librarys_own_paths_are_undone_or_named(nb):
+    nb.run_until_killed(LOOP.format("library.track(step)"))
+    assert ".cache/runs.db" in nb.shown(nb.run("%reitos continue"))
+    assert (nb.folder / "tracked").read_text() == "012345"
+
+
 @pytest.mark.parametrize("method", ["counting", "resetting", "holding"])
 def test_thread_with_state_in_its_frame_is_not_started_again(nb, method):
     nb.run(code_setting_timers(busy_thread_s=0.1))
@@ -98,8 +112,11 @@ surfaces = [pygame.Surface((5, 3), *kind) for kind in [(0, 8), (0, 16), (0, 24),
 surfaces[0].set_palette_at(1, (9, 8, 7)); surfaces[1].set_colorkey((0, 0, 0))
 surfaces[2].set_alpha(99); surfaces[3].set_alpha(None); surfaces[4].set_clip((1, 1, 2, 2))
 surfaces.append(surfaces[7].subsurface((1, 1, 2, 2)))
+mask = pygame.Mask((70, 3))
 pictures = []
 def draw(step):
+    mask.set_at((13 * step, step % 3))
+    pictures.append((mask.count(), mask.centroid()))
     for env in envs:
         env.step(env.action_space.sample())
         pictures.append(zlib.crc32(env.render().tobytes()))
@@ -154,7 +171,9 @@ def test_continues_exactly(ml_nb, name):
 @pytest.mark.parametrize("has_dashboard", [False, True])
 def test_trackio_run_gets_every_step(ml_nb, has_dashboard):
     ml_nb.run(f"import trackio\ntrackio.init(project='p', name='r', auto_log_cpu=True, embed={has_dashboard});")
-    ml_nb.run_until_killed(LOOP.format("trackio.log({'x': step})") + "trackio.finish()")
-    print(ml_nb.shown(ml_nb.run("%reitos continue")))
+    wait = "while step == 4 and len(trackio.SQLiteStorage.get_logs('p', 'r')) < 5: time.sleep(0.05)"
+    ml_nb.run("import time")
+    ml_nb.run_until_killed(LOOP.format("trackio.log({'x': step})\n    " + wait) + "trackio.finish()")
+    assert "p.db" in ml_nb.shown(ml_nb.run("%reitos continue"))
     rows = "sorted({(row['step'], row['x']) for row in trackio.SQLiteStorage.get_logs('p', 'r')})"
     assert ml_nb.value(rows) == repr([(step, step) for step in STEPS])

@@ -12,6 +12,7 @@ autosave_files = files(
   'kept_copies.py',
   'large_files.py',
   'later_files.py',
+  'library_rows.py',
   'live_uses.py',
   'module_files.py',
   'named_files.py',

@@ -364,10 +364,10 @@ class UndoLog:
         if name := self.changes.names.get(path):
             self._update(name, obstacle=name.obstacle or OTHER_WRITER)
 
-    def note_place(self, path: str, role: str) -> None:
+    def note_place(self, path: str, role: str, *entries: str) -> None:
         places = self.changes.places[role]
         if path not in places and len(places) < PLACES_MAX:
-            self._write(Place(path, role))
+            self._write(Place(path, role, list(entries)))
 
     def before_program(self, path: str) -> None:
         """A child process may change `path`. Only a list of the entries shows later what it has deleted."""

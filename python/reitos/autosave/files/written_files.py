@@ -34,6 +34,7 @@ from reitos.autosave.files import (
     events,
     file_clock,
     large_files,
+    library_rows,
     named_files,
     other_writers,
     reopening,
@@ -57,7 +58,7 @@ from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
 from reitos.state.common.host import Timer
-from reitos.state.common.ignored_paths import is_followed
+from reitos.state.common.ignored_paths import is_cached_data, is_followed
 from reitos.state.common.notices import Notices
 from reitos.state.common.timeline import Point
 from reitos.state.frames import NotResumable
@@ -404,7 +405,10 @@ class WrittenFiles:
         follows_link = change.kind not in (events.NAME, events.REMOVE, events.RENAME)
         path = events.resolved(change.path, follows_link)
         is_flag = change.kind == events.REMOVE or change.kind == events.WRITE and not os.path.lexists(path)
-        if events.is_private_to_library(event, args, caller) or is_flag and events.precedes_exit(caller):
+        is_private = events.is_private_to_library(event, args, caller)
+        if library_rows.may_add_rows(change, event) and (is_private or is_cached_data(path)):
+            self._for_each_log(UndoLog.note_place, path, IGNORED, library_rows.MARK)
+        if is_private or is_flag and events.precedes_exit(caller):
             self._for_each_log(UndoLog.note_place, path, IGNORED)
             return
         target = change.target and events.resolved(change.target, False)
@@ -593,6 +597,8 @@ class WrittenFiles:
             log.hold(path, writers.get(path, False))
         for path in connected:
             self._before_connect(log, path)
+        for path in library_rows.open_in_caches():
+            log.note_place(path, IGNORED, library_rows.MARK)
         return log
 
     def locate(self, content: Content) -> str:
@@ -628,6 +634,8 @@ class WrittenFiles:
             self._later.gaps.add(gap)
             try:
                 notices = self._undo(changes, log, folder, has_waited or is_as_saved, goes_back)
+                if self.may_have_run_on:
+                    notices += library_rows.describe(changes)
                 for file in reopened:
                     reopening.bind(file, self._root)
             except OSError as error:
