@@ -63,10 +63,11 @@ def test_thread_that_wakes_after_its_variable_was_saved_repeats_no_row(nb):
     assert (nb.folder / "rows").read_text() == "012345"
 
 
-def test_rows_at_a_librarys_own_paths_are_undone_or_named(nb):
+def test_rows_at_a_librarys_own_paths_are_named(nb):
     nb.run_until_killed(LOOP.format("library.track(step)"))
-    assert ".cache/runs.db" in nb.shown(nb.run("%reitos continue"))
-    assert (nb.folder / "tracked").read_text() == "012345"
+    notice = nb.shown(nb.run("%reitos continue"))
+    assert ".cache/runs.db" in notice and "tracked" in notice
+    assert (nb.folder / "tracked").read_text() == "01234345"
 
 
 @pytest.mark.parametrize("method", ["counting", "resetting", "holding"])

@@ -169,17 +169,14 @@ def resolved(path: str, follows_link: bool) -> str:
 
 
 def is_private_to_library(event: str, args: tuple[Any, ...], caller: types.FrameType | None) -> bool:
-    """Returns whether an installed package creates a lock, or has the absolute path in its code.
-
-    All programs that use the package share such a file. A relative path lies in the notebook's folder.
-    """
+    """Whether an installed package creates a lock, or has the whole path in its code, so that the notebook
+    had no say in it."""
     if event not in ("open", "os.remove", "sqlite3.connect"):
         return False
     if caller is None or not INSTALLED.search(caller.f_code.co_filename):
         return False
-    if event == "open" and not args[2] & os.O_ACCMODE:  # a lock
-        return True
-    return type(args[0]) is str and os.path.isabs(args[0]) and args[0] in caller.f_code.co_consts
+    is_lock = event == "open" and not args[2] & os.O_ACCMODE
+    return is_lock or type(args[0]) is str and args[0] in caller.f_code.co_consts
 
 
 def precedes_exit(caller: types.FrameType | None) -> bool:

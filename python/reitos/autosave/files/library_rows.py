@@ -1,6 +1,6 @@
 """Names the logs and databases of libraries that an undo leaves alone, because their rows may repeat.
 
-They lie in a cache, as Trackio's does, or at an absolute path in a library's code. All of the user's programs
+They lie in a cache, as Trackio's does, or at a constant path in a library's code. Other programs may
 share such a file, so an undo could remove the rows of another run. An undo log only notes its path.
 """
 
