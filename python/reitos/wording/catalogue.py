@@ -650,7 +650,7 @@ TEXTS = {
     "setting-schedule-rescaled": "The schedule moves from step {old} to step {new}, the same fraction of its length.",
     "setting-split-unknown": "Its samples cannot be traced. If it is part of a split, some may move between the parts.",
     "setting-stale": "This was computed from an old value, and stays until the loop assigns it again.",
-    "setting-starts-anew": "It starts without any state, such as momentum or a count of steps.",
+    "setting-starts-without-state": "It starts without any state, such as momentum or a count of steps.",
     "setting-steps-rescaled": "The schedule and the last step are rescaled, so training ends after the same epoch. Intervals in steps stay.",
     "setting-tensor-on-cpu": "Its new tensors are on the CPU.",
     "setting-undecided": "The old set-up cannot be run again, so a change to these cannot be told from the loop's work. They stay as saved.",

@@ -256,7 +256,8 @@ TORCH = {
     "warm-up": Case(training(SGD % "<<1.0|3.0>>" + "LambdaLR(optimizer, lambda step: step)"),
                     "log == [0, 1, 6, 9]"),
     "other-optimizer": Case(training((SGD % "8.0").replace("SGD", "<<SGD|RMSprop>>") + HALVING),
-                            "log == [8, 4, 2, 1] and model[0].weight in optimizer.state", codes="starts-anew"),
+                            "log == [8, 4, 2, 1] and model[0].weight in optimizer.state",
+                            codes="starts-without-state"),
     "one-cycle": Case(training((SGD % "1").replace("[0]", "DataLoader(range(16), <<4|2>>)")
                                + "OneCycleLR(optimizer, 1, 4 * len(loader))"),
                       "schedule.last_epoch == 32 and log[-1] < 1e-5", codes="schedule-rescaled"),

@@ -206,16 +206,16 @@ class Corrections:
 
     def _correct_modules(self, position: Position) -> None:
         """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
-        imported_anew = modules.others(position["modules"])
+        reimported = modules.others(position["modules"])
         takes_modules = self._accepts(CHANGED_MODULES, CHANGED_CODE)
         if self._policy is Policy.NONE and (self._host.is_script or not takes_modules):
-            imported_anew = [name for name in imported_anew if not self._revert_module(name, position)]
+            reimported = [name for name in reimported if not self._revert_module(name, position)]
         if not takes_modules:
-            for name in imported_anew:
+            for name in reimported:
                 path = str(sys.modules[name].__file__)
                 self._ask_for_consent(os.path.basename(path), path)
         edited = modules.edited() if self._policy is Policy.ALL else {}
-        for name in dict.fromkeys([*edited, *imported_anew]):
+        for name in dict.fromkeys([*edited, *reimported]):
             self.saved_modules[str(sys.modules[name].__file__)] = own_modules.saved_text(name, position)
             own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
                                 self._host.namespace)

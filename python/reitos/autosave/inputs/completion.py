@@ -1,6 +1,6 @@
 """Completes the record of inputs at a savepoint, and returns it in its stored form.
 
-It drops what the loop reads anew and what has turned out to be output, lists the folders, and takes digests.
+It drops what the loop reads itself and what has turned out to be output, lists the folders, and takes digests.
 It reads a bounded amount, so most files of a large data set are known only by their sizes and times. While the
 record is unchanged, every savepoint gets the same objects, which the store keeps once.
 """
@@ -14,7 +14,7 @@ from reitos.autosave.files import events
 from reitos.autosave.inputs import file_states, fingerprints
 from reitos.autosave.inputs.file_states import MISSING, FileState
 from reitos.autosave.inputs.recorder import Recorder
-from reitos.autosave.inputs.sites import is_read_anew
+from reitos.autosave.inputs.sites import is_read_by_loop
 from reitos.state.process import ambient, secret_files, secret_values
 
 WATCHED_MAX = 200  # files, and folders, that each savepoint examines again
@@ -77,7 +77,7 @@ class Completion:
         excluded = events.open_for_writing() | secret_files.named_by_environment()
         self._contents = {}
         for path, state in files.copy().items():
-            if path in excluded or is_read_anew(state.sites):
+            if path in excluded or is_read_by_loop(state.sites):
                 files.pop(path, None)
                 continue
             if not state.digest and state.size != MISSING:
@@ -106,7 +106,7 @@ class Completion:
     def _complete_folders(self) -> None:
         folders = self._recorder.record.folders
         for path, state in folders.copy().items():
-            if is_read_anew(state.sites):
+            if is_read_by_loop(state.sites):
                 del folders[path]
                 continue
             if state.names is None and file_states.folder_time(path) == state.mtime_ns:

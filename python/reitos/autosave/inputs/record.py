@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.autosave.inputs.file_states import FileState, FolderState
-from reitos.autosave.inputs.sites import LOOP, SET_UP, Site, is_read_anew
+from reitos.autosave.inputs.sites import LOOP, SET_UP, Site, is_read_by_loop
 from reitos.state.process import secret_values
 from reitos.state.process.moved_folder import after_move
 
@@ -36,8 +36,8 @@ class Record:
     is_incomplete: bool = False
 
     def encode_variables(self) -> dict[str, tuple[str | None, bool]]:
-        """Returns the value of each variable that is no secret, and whether the loop reads it anew."""
-        return {name: (variable.value, is_read_anew(variable.sites))
+        """Returns the value of each variable that is no secret, and whether the loop reads it again."""
+        return {name: (variable.value, is_read_by_loop(variable.sites))
                 for name, variable in self.variables.copy().items() if not is_secret(name, variable.value)}
 
     def encode(self, is_summary: bool = False) -> str:
@@ -58,8 +58,8 @@ class Record:
         """Returns the record with the paths of this machine."""
         fields: dict[str, Any] = json.loads(text)
         record = cls(prefixes=set(fields["prefixes"]), is_incomplete=fields["incomplete"])
-        for name, (value, is_anew) in fields["variables"].items():
-            record.variables[name] = Variable(value, (LOOP if is_anew else SET_UP,))
+        for name, (value, is_in_loop) in fields["variables"].items():
+            record.variables[name] = Variable(value, (LOOP if is_in_loop else SET_UP,))
         for path, (size, mtime_ns, digest) in fields["files"].items():
             record.files[after_move(path)] = FileState(size, mtime_ns, digest, contents.get(path))
         for path, (mtime_ns, names) in fields["folders"].items():

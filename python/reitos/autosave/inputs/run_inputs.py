@@ -25,7 +25,7 @@ from reitos.autosave.inputs.completion import Completion
 from reitos.autosave.inputs.file_changes import Comparison, FileChanges
 from reitos.autosave.inputs.file_states import FolderState
 from reitos.autosave.inputs.record import Record, Variable, is_secret
-from reitos.autosave.inputs.sites import RunningCall, is_read_anew
+from reitos.autosave.inputs.sites import RunningCall, is_read_by_loop
 from reitos.autosave.planning.changes import ChangePlan
 from reitos.resources import job_values
 from reitos.state.common import continue_options
@@ -91,7 +91,7 @@ class RunInputs:
         for name in self._variables:
             variable = self._saved.variables[name]
             plan.add(lines.of_variable(name, variable, recorder.inherited().get(name)))
-            if not is_read_anew(variable.sites):
+            if not is_read_by_loop(variable.sites):
                 changed.environment[name] = variable.value
         if not self._keeps_files():
             found = self._file_changes

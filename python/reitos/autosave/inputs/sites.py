@@ -1,4 +1,4 @@
-"""Tells the inputs of a run's set-up from those that its loop reads anew, such as samples or a flag file.
+"""Tells the inputs of a run's set-up from those that its loop reads itself, such as samples or a flag file.
 
 A *site* is the main thread's stack at a read. Only a savepoint knows which loops are running, so the sites are
 judged there. A site belongs to the loop if it lies in the innermost running loop, or lies in an outer one and
@@ -34,7 +34,7 @@ SET_UP = Site([])  # stands for any site that is not known
 LOOP = Site([], is_in_loop=True)  # stands for one in the loop of an earlier process
 
 
-def is_read_anew(sites: Sequence[Site]) -> bool:
+def is_read_by_loop(sites: Sequence[Site]) -> bool:
     """Returns whether an input with these sites was read by the running loop, and otherwise only by loops."""
     if not any(site.is_in_loop for site in sites):
         return False

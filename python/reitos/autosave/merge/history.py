@@ -267,7 +267,7 @@ def _last_with_state(ask: Ask, version: int) -> tuple[int, set[str]]:
 def _discount_trial_loads(ask: Ask, savepoint: Version, versions: list[Version]) -> None:
     """Marks as restored the variables that the save after a stop or dry run has only stored differently.
 
-    That save writes everything anew. What had really changed is in the marker that the attempt has abandoned.
+    That save rewrites everything. What had really changed is in the marker that the attempt has abandoned.
     """
     stops = list(filter(_has_only_planned, versions))
     if not stops:

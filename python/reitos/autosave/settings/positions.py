@@ -66,12 +66,21 @@ class CountingLoop:
         """Returns the old and the new number by which the body multiplies the counter to slice its data."""
         if not any(isinstance(each, ast.Slice) for node in self.subscripts() for each in ast.walk(node.slice)):
             return 1, 1
-        found = (1, 1)
+        changed = []
+        unchanged = []
         for _, factor in self._products():
             old, new = self._derivation.values(factor)
-            if type(old) is int and type(new) is int and new > 0 and (old != new or found == (1, 1)):
-                found = old, new
-        return found
+            if type(old) is not int or type(new) is not int or new <= 0:
+                continue
+            if old != new:
+                changed.append((old, new))
+            elif new > 1:
+                unchanged.append((old, new))
+        if changed:
+            return changed[-1]
+        if unchanged:
+            return unchanged[0]
+        return 1, 1
 
     def _products(self) -> Iterator[tuple[int, ast.expr]]:
         """Yields (0, size) for each `counter * size` in the body, and (1, size) for `(counter - 1) * size`."""

@@ -45,7 +45,7 @@ def scale_rates(edit: Edit) -> None:
                     edit.put(new, "lr", new["initial_lr"] * old["lr"] / old["initial_lr"])
         if kinds.is_a(write.value, "torch.Optimizer",
                       *kinds.SCHEDULERS) and id(write.value) not in edit.objects:
-            write.notes.append(message("setting-starts-anew"))
+            write.notes.append(message("setting-starts-without-state"))
 
 
 def _length_ratios(edit: Edit) -> set[float]:

@@ -1,7 +1,7 @@
 """Builds a training program whose set-up passes settings and data on to objects, and its twin for the oracle.
 
 The twin has the same set-up and loop body. Its variables are all global, and its loops read their bounds
-anew in each iteration. A plain assignment at the savepoint therefore has the effect that the user wants.
+again in each iteration. A plain assignment at the savepoint therefore has the effect that the user wants.
 """
 
 import json
