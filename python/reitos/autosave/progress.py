@@ -166,6 +166,8 @@ def describe_place(levels: list[Level]) -> str | None:
     for counter in counters:
         name, value = counter.name, counter.value
         unit = _unit_of(counter)
+        if f"{name} {value:,}" in words:
+            continue  # an inner `while` tests the counter of an outer loop
         if unit and not any(word.startswith(f"{unit} ") for word in words):
             words.append(f"{unit} {value:,}")
         elif words and words[-1].startswith("epoch ") and INDICES.fullmatch(name):
