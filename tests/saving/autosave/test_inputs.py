@@ -68,7 +68,8 @@ def test_only_real_changes_stop_a_script(cli):
     (site / "library-1.dist-info").rename(site / "library-2.dist-info")
     cli.env.update(PAUSE="2", UNREAD="1", LIBRARY_MODE="1", HF_TOKEN=SECRET * 2, SLURM_JOB_ID="6234")
     same = "--out", "run-6234", "--port=2", "--lr"
-    assert changed_inputs(cli, *same, "1") == {"$PAUSE": "certain", "library": "certain"}
+    assert changed_inputs(cli, *same, "1") == {"$PAUSE": "confirm", "library": "certain"}
+    cli.env["PAUSE"] = "1"
     assert "--out run-4815" in cli(*RUN, "--", *same, "1", rc=KILLED).err
 
     write(cli, {"a.yaml": "a: 2", "train.csv": "1,2\n" * 99_999 + "1,3\n"})
@@ -93,6 +94,33 @@ def test_the_choice_sets_the_baseline_of_later_savepoints(cli, choice, remaining
     write(cli, {"a.yaml": "2"})
     assert set(cli(*RUN, choice, "--", "2", rc=KILLED).out.split()) == {"111" if remaining else "222"}
     assert changed_inputs(cli, "2").keys() == remaining
+
+
+def test_a_variable_that_only_the_loop_reads_needs_consent(cli):
+    write(cli, {"train.py": f"import os\n{CUES}\n{LOOP}    print(os.environ['RATE'])"})
+    cli.env["RATE"] = "1"
+    cli(*RUN, rc=KILLED)
+    cli.env["RATE"] = "100"
+    assert cli(*RUN, rc=2).out == ""
+    assert set(cli(*RUN, "--as-saved", rc=KILLED).out.split()) == {"1"}
+    assert set(cli(*RUN, "--apply").out.split()) == {"100"}
+
+
+def test_a_sampled_file_stops_a_run_unless_a_new_job_has_copied_it(cli):
+    names = "own.csv", "local/copy.csv"
+    write(cli, {"train.py": f"{CUES}\nheads = [open(name).read(4) for name in {names}]\n{LOOP}",
+                **dict.fromkeys(names, "1,2\n" * 1000)})
+    for name in names:
+        os.truncate(cli.work / name, 129 << 20)
+    cli.env.update(SLURM_JOB_ID="4815", SLURM_TMPDIR=str(cli.work / "local"))
+    cli(*RUN, rc=KILLED)
+    for name in names:
+        (cli.work / name).touch()
+    assert changed_inputs(cli) == {"own.csv, local/copy.csv": "confirm"}
+    cli.env["SLURM_JOB_ID"] = "6234"
+    assert changed_inputs(cli) == {"own.csv": "confirm"}
+    cli.env["SLURM_JOB_START_TIME"] = str(int((cli.work / "own.csv").stat().st_ctime))
+    assert "own.csv" in cli(*RUN, rc=KILLED).err
 
 
 def test_what_an_earlier_cell_has_read_in_an_earlier_process(cli):

@@ -6,6 +6,7 @@
 | A data file or a whole folder is gone                | No change: the savepoint has what was read      |
 | Other contents, or other names in a folder           | A change                                        |
 | The same size and another time, but no saved digest  | Unchecked, unless the whole data set was copied |
+| The same size and samples, and another time          | Unchecked, unless a new job has copied it       |
 """
 
 from __future__ import annotations
@@ -24,30 +25,41 @@ from reitos.resources import job_values
 from reitos.state.common import ignored_paths
 
 COPIES_MIN = 100  # so many equal files with new times show that a data set was copied
+TEMPORARY_FOLDERS = {"/tmp", "/var/tmp", "/dev/shm"}  # noqa: S108 - nothing is created there
 
 
 @dataclass
 class FileChanges:
     changed: list[str] = field(default_factory=list)
     unchecked: list[str] = field(default_factory=list)
-    sampled: list[str] = field(default_factory=list)  # they have another time, and equal samples
+    sampled: list[str] = field(default_factory=list)  # a new job's copies, which have equal samples
     folders: dict[str, tuple[list[str], list[str]]] = field(default_factory=dict)  # removed and added names
+
+
+def _is_newer_than_job(path: str) -> bool:
+    """Returns whether a file was written after the start of this job. Only Slurm reports that time."""
+    try:
+        return os.stat(path).st_ctime >= int(os.environ["SLURM_JOB_START_TIME"])
+    except (OSError, KeyError, ValueError):
+        return False
 
 
 class Comparison:
     """Gives equal entries of `saved` their present times, and removes those that have become outputs.
 
     `log` has what the run did after the savepoint, and `outputs` the files that it wrote before. `jobs` has the
-    values of the saved job and of the present one.
+    values of the saved job and of the present one. `is_other_disk` says that the run has come from a mirror.
     """
 
     def __init__(self, saved: Record, log: Changes, outputs: set[str],
-                 jobs: tuple[job_values.Values, job_values.Values], is_same_host: bool) -> None:
+                 jobs: tuple[job_values.Values, job_values.Values], is_same_host: bool,
+                 is_other_disk: bool) -> None:
         self._saved = saved
         self._log = log
         self._outputs = outputs | log.names.keys()
         self._jobs = jobs
         self._is_same_host = is_same_host
+        self._is_other_disk = is_other_disk
         self._found = FileChanges()
         self._copies = 0
 
@@ -57,14 +69,16 @@ class Comparison:
         for path, state in self._saved.files.items():
             self._compare_file(path, state)
         if self._copies >= COPIES_MIN and not found.changed:
+            found.sampled += (path for path in found.unchecked if self._saved.files[path].digest)
             found.unchecked.clear()
         for path in self._saved.folders:
             self._compare_folder(path)
-        suspects = gather("changed inputs", [*found.changed, *found.folders])
+        suspects = gather("changed inputs", [*found.changed, *found.unchecked, *found.folders])
         if not suspects:
             return found
         own = set(gather("own inputs", list(filter(self._is_own, suspects))))
         found.changed = [path for path in found.changed if path not in own]
+        found.unchecked = [path for path in found.unchecked if path not in own]
         for path in own:
             found.folders.pop(path, None)
             self._saved.folders.pop(path, None)
@@ -86,12 +100,31 @@ class Comparison:
             self._found.unchecked.append(path)
         elif file_states.has_digest(path, state.digest) or self._differs_only_by_job(path, state):
             if state.digest.startswith(fingerprints.SAMPLED):
+                if not self._is_copy_for_new_job(path):  # an edit may lie between the samples
+                    self._found.unchecked.append(path)
+                    return
                 self._found.sampled.append(path)
             self._copies += not state.has_signature_of(now)
             state.size = now.size
             state.mtime_ns = now.mtime_ns
         else:
             self._found.changed.append(path)
+
+    def _is_copy_for_new_job(self, path: str) -> bool:
+        """Returns whether a file's new time comes from copying it for this job or to this machine."""
+        if self._is_other_disk:
+            return True
+        saved, present = self._jobs
+        is_new_job = any(kind == "job" and value not in saved for value, kind in present.items())
+        is_requeued = os.environ.get("SLURM_RESTART_COUNT", "0") != "0"  # it keeps its ID
+        if self._is_same_host and not is_new_job and not is_requeued:
+            return False
+        if _is_newer_than_job(path):
+            return True
+        scratch = {value for value, kind in present.items() if kind == "scratch"} - TEMPORARY_FOLDERS
+        if not is_below(path, os.getcwd()):  # a project may itself lie in /tmp
+            scratch |= TEMPORARY_FOLDERS
+        return any(is_below(path, folder) for folder in scratch)
 
     def _is_deleted_setting(self, path: str) -> bool:
         if not SETTINGS_NAME.search(path) or DOTENV_NAME.search(path):

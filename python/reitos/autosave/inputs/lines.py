@@ -9,7 +9,6 @@ from reitos.autosave.inputs import arguments, file_states, recorder
 from reitos.autosave.inputs.file_changes import FileChanges
 from reitos.autosave.inputs.file_states import MISSING, FileState
 from reitos.autosave.inputs.record import Record, Variable
-from reitos.autosave.inputs.sites import is_read_by_loop
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.state.common.restored import abridged
 from reitos.state.process import packages, secret_values
@@ -33,8 +32,8 @@ def of_arguments(old: list[str], new: list[str]) -> list[Change]:
 
 
 def of_variable(name: str, saved: Variable, value: str | None) -> Change:
-    verdict = Verdict.CERTAIN if is_read_by_loop(saved.sites) else Verdict.CONFIRM
-    return Change(Kind.ENVIRONMENT, f"${name}", verdict, _short(saved.value), _short(value))
+    """Returns a line that needs consent even if the loop reads the variable: it may be another experiment."""
+    return Change(Kind.ENVIRONMENT, f"${name}", Verdict.CONFIRM, _short(saved.value), _short(value))
 
 
 def of_packages(saved: tuple[str, str] | None) -> list[Change]:

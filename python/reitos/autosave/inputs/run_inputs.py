@@ -142,9 +142,10 @@ class RunInputs:
         if written:
             log = evidence.read_log(self._files.find_log(written["log"]), self._files.crashed_by_ns)
         outputs = set(map(moved_folder.after_arrival, written.get("signatures", ())))
-        is_same_host = written.get("host") == os.uname().nodename and self._files.unlike_mirror is None
+        is_other_disk = self._files.unlike_mirror is not None
+        is_same_host = written.get("host") == os.uname().nodename and not is_other_disk
         jobs = self._saved_line.job, present_job
-        return Comparison(self._saved, log or Changes(), outputs, jobs, is_same_host).run(gather)
+        return Comparison(self._saved, log or Changes(), outputs, jobs, is_same_host, is_other_disk).run(gather)
 
     # ---- continuing ----
 
