@@ -121,6 +121,39 @@ def test_edited_module_new_lines_and_library_settings(project):
     assert project.finish("apply").out == "[32, 32, 4, 4] 7 8 8 [] 1234\n"
 
 
+OPTIONS = """import csv, decimal, sys
+def configure(precision):
+    decimal.getcontext().prec = precision
+digits = int(sys.argv[1])
+configure(digits)
+csv.field_size_limit(digits)
+batches = Batches(64)"""
+
+
+def test_library_wide_option_gets_its_new_value_or_is_named(project):
+    project.start(CLASSES + OPTIONS + LOOP + "print(decimal.Decimal(1) / 3)", "2")
+    plan = project.plan("4")
+    assert "set-up-sets-option" in plan["decimal: prec"]
+    assert "library-has-old-value" in plan["csv.field_size_limit(digits)"]
+    assert project.finish("apply", "4").out.endswith("\n0.3333\n")
+
+
+# Simulates a system with neither Landlock nor user namespaces, in the process that loads this module.
+OLD_SYSTEM = """from reitos.autosave.setup import pair
+pair.START = pair.START.replace(
+    "scratch.main", "scratch.sandbox.apply_landlock = scratch.read_only.apply = lambda *_: False; scratch.main")
+"""
+
+
+def test_set_up_runs_without_isolation_only_on_request(project):
+    (project.cli.home / "site-packages/old_system.py").write_text(OLD_SYSTEM)
+    project.start(CLASSES + "import old_system\nbatches = Batches(64)" + LOOP)
+    project.edit("64", "32")
+    line = project.plan()["the set-up"]
+    assert line.startswith("refused") and "set-up-unprotected" in line
+    assert project.finish("apply,unprotected").out == "[64, 64, 32, 32]\n"
+
+
 def test_failing_set_up_is_refused_and_the_saved_code_still_continues(project):
     (project.work / "config.py").write_text("SIZE = 64\ndef name():\n    return 'old'")
     project.start(CLASSES + "import config\nbatches = Batches(64)" + LOOP + "print(config.SIZE, config.name())")

@@ -130,6 +130,28 @@ def test_no_set_up_runs_for_a_value_that_the_loop_reads(nb):
     assert (nb.value(RESULT), nb.value("last")) == (UNCHANGED, "'second'")
 
 
+def test_a_value_reaches_the_library_option_that_it_has_set(nb):
+    nb.fail(settings=CELLS["settings"] + "\nimport decimal\ndigits = 2",
+            report="decimal.getcontext().prec = digits",
+            train=CELLS["train"].replace("= label", "= float(decimal.Decimal(1) / 3)"))
+    nb.run("digits = 3")
+    nb.run_cells("report")
+    assert json.loads(nb.text("%reitos continue --dry-run --json"))["outcome"] == "continues"
+    nb.run("digits = 4")
+    assert nb.doubts()["decimal: prec"] == "set-up-sets-option"
+    nb.run("%reitos continue --apply")
+    assert nb.value("last") == "0.3333"
+
+
+def test_a_setting_is_refused_if_the_cells_cannot_run_again(nb):
+    nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])
+    nb.run("rate = 2")
+    assert nb.doubts() == {"the set-up": "cells-not-replayed"}
+    nb.run("%reitos continue --apply", "error")
+    nb.run("%reitos continue --as-saved")
+    assert nb.value(RESULT) == UNCHANGED
+
+
 @extended
 def test_rebuilt_objects_serve_if_the_cells_cannot_run_again(nb):
     nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])

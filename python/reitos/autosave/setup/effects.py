@@ -70,9 +70,14 @@ def unknown_inputs(control: Outcome) -> Iterator[Change]:
         yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)
 
 
+def words_in(changes: list[Change]) -> set[str]:
+    """Returns the names of the variables, attributes and items in these lines."""
+    return {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)}
+
+
 def outer_loops(loops: list[RunningLoop], changes: list[Change]) -> Iterator[Change]:
     """Yields a line for each of these loops, which keep their items, whose header reads a changed setting."""
-    changed = {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)}
+    changed = words_in(changes)
     for loop in loops:
         assert isinstance(loop.node, ast.For)
         if changed & edits.names_in([loop.node.iter]):

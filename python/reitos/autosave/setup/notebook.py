@@ -29,7 +29,13 @@ from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.merge.loop_code import parse
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.savepoints import Autosave
-from reitos.autosave.setup import notebook_acceptance, notebook_doubts, notebook_history, notebook_inputs
+from reitos.autosave.setup import (
+    notebook_acceptance,
+    notebook_doubts,
+    notebook_history,
+    notebook_inputs,
+    option_statements,
+)
 from reitos.autosave.setup.notebook_entry import Entry
 from reitos.autosave.setup.notebook_program import Amendments
 from reitos.autosave.setup.notebook_review import Review
@@ -139,15 +145,17 @@ class NotebookChanges:
             review.rereads |= notebook_inputs.find_importers(review.flow, corrections.saved_modules)
         must_run = review.complete(outcome, Entry(corrections.source, corrections.position, self._host))
         has_run = False
+        is_left_to_programs = plan.has_programs and bool(self._inputs)  # they make their own plans
         if (must_run or corrections.needs_setup) and review.entry.has_loop:
             from reitos.autosave.setup.notebook_rerun import (
                 NotebookRerun,  # most plans need none of its imports
             )
             rerun = NotebookRerun(self._checkout, review, saved_entry, corrections, plan, self._written)
             has_run = rerun.draft(self._inputs, outcome, self._later.head)
-        elif must_run and not self._inputs:
-            note = message("cells-not-replayed", why=message("set-up-without-loop"))
-            plan.add(Change(Kind.SETTING, "the set-up", Verdict.CONFIRM, note=note))
+        elif must_run and not is_left_to_programs:
+            note = message("set-up-failed", why=message("set-up-without-loop"))
+            plan.add(Change(Kind.SETTING, "the set-up", Verdict.REFUSED, note=note))
+        plan.changes += option_statements.lines(review.outdated_options, plan)
         for count in self._corrected:
             plan.add(Change(Kind.CODE, f"cell [{count}]", Verdict.CONFIRM, note=message("edited-cell-not-run")))
         explained = notebook_doubts.add_left_out(review, outcome, plan, has_run)

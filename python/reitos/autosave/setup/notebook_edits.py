@@ -40,6 +40,7 @@ class LaterEdits:
         self._code = code
         self.new: list[LaterStatement] = []  # of the cells that are no copies of earlier ones
         self.in_copies: list[Statement] = []  # of those that are
+        self.executed: list[Statement] = []  # of both, in order
         self.unrun: list[tuple[Version, str, str]] = []  # an original, its last source, and the one to take
         self.by_set_up: dict[str, Version] = {}  # the variables that a copy has set last, with that cell
         self.by_new_cell: dict[str, Version] = {}  # likewise for the other cells
@@ -53,6 +54,7 @@ class LaterEdits:
         source = cell["cell"]["source"]
         original = self._originals.find(source, cell.get("cell_id", ""))
         changed = set(cell["changed"]).intersection(cell.get("reads", ()))
+        self.executed += self._originals.parse(source)
         if original is not None:
             self.in_copies += self._originals.parse(source)
             self._replace(original, source)
@@ -76,6 +78,14 @@ class LaterEdits:
         if source != self.source_of(original):
             self.unrun.append((original, self.source_of(original), source))
             self._replace(original, source)
+
+    def unrun_statements(self) -> list[Statement]:
+        """Returns the new and edited statements of the cells that have not run since their edit."""
+        found: list[Statement] = []
+        for _, old, new in self.unrun:
+            known = {each.text for each in self._originals.parse(old)}
+            found += (each for each in self._originals.parse(new) if each.text not in known)
+        return found
 
     def _note_repeat(self, name: str, cell: Version) -> None:
         self.by_set_up[name] = cell

@@ -25,6 +25,7 @@ from reitos.autosave.merge.statements import (
     read_paths,
     variables_in,
 )
+from reitos.autosave.setup import option_statements
 from reitos.autosave.setup.notebook_entry import Header
 from reitos.autosave.setup.notebook_program import SetUpCell
 
@@ -110,6 +111,13 @@ class Flow:
             return
         for root in statement.node, *self.called_by(statement).values():
             yield from ast.walk(root)
+
+    def options_set_by(self, statement: Statement) -> list[option_statements.OptionStatement]:
+        """Returns where a statement, or a function that it may call, sets a library-wide option."""
+        if statement.is_code:
+            return []
+        nodes = [statement.node, *self.called_by(statement).values()]
+        return list(option_statements.find(nodes, self._namespace))
 
     def reads(self, statement: Statement) -> set[Path]:
         """Returns what a statement reads, also through the functions that it calls."""

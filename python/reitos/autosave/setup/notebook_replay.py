@@ -114,11 +114,21 @@ class Replay:
             return False
         return bool((cell.version.get("seconds") or 0) < SIDE_CELL_MAX_S)
 
-    def choose(self, affected: set[int], read_by_loop: set[str]) -> list[int]:
-        """Returns the indices of the cells to run, in order. The last is the unfinished cell's."""
+    def _setters_of(self, options: set[str]) -> list[int]:
+        """Returns the indices of the cells that set any of these library-wide options."""
+        if not options:
+            return []
+        return [index for index, cell in enumerate(self._cells) for statement in cell.statements
+                if any(each.option in options for each in self._flow.options_set_by(statement))]
+
+    def choose(self, affected: set[int], read_by_loop: set[str], options: set[str]) -> list[int]:
+        """Returns the indices of the cells to run, in order. The last is the unfinished cell's.
+
+        All cells that set one of the library-wide `options` run, because the last of them decides its value.
+        """
         own = len(self._cells) - 1
         self._inputs[own] |= read_by_loop - self._outputs[own]
-        todo = [own, *filter(self._is_wanted, affected)]
+        todo = [own, *filter(self._is_wanted, affected), *self._setters_of(options)]
         todo += (index for index, cell in enumerate(self._cells)
                  if cell.version and cell.version["version"] > self.start)
         chosen: set[int] = set()

@@ -1,7 +1,7 @@
 """Runs the control and the edited form of a notebook's set-up, and adds what differs to the plan.
 
 If even the control fails, the cells cannot be replayed. The objects that the user has already rebuilt are then
-compared with those from before the unfinished cell instead. If there are none, the plan says why it stops.
+compared with those from before the unfinished cell instead. If there are none, a new setting is refused.
 """
 
 from __future__ import annotations
@@ -69,13 +69,14 @@ class NotebookRerun:
         review = self._review
         replay = self._replay
         outdated = self._outdated_cells()
-        chosen = replay.choose(outdated | review.effect.cells, review.entry.words())
+        options = {each.option for each in review.outdated_options}
+        chosen = replay.choose(outdated | review.effect.cells, review.entry.words(), options)
         of_control = chosen
         modules = self._corrections.saved_modules
         old = [*inputs.files.values(), *inputs.folders.values(), *modules.values()]
         is_reproducible = bool(inputs or modules) and None not in old
         if review.rereads and not is_reproducible:  # only the stored version has what the old files gave
-            of_control = replay.choose(outdated, review.entry.words())
+            of_control = replay.choose(outdated, review.entry.words(), options)
         set_up = SetUp(self._checkout, self._corrections, inputs, self._plan, self._written)
         merge = AfterMerge(list(find_fields(outcome.kept, review.namespace)),
                            {change.path for change in outcome.kept}, review.reaches_running_pass())
@@ -102,9 +103,13 @@ class NotebookRerun:
             note = message("set-up-failed", why=failure.why)
             self._plan.add(Change(Kind.SETTING, NAME, Verdict.REFUSED, note=note))
             return False
+        if not before and self._review.must_run:
+            note = message("cells-not-replayed", why=failure.why)
+            self._plan.add(Change(Kind.SETTING, NAME, Verdict.REFUSED, note=note))
+            return False
         if not before:
-            code = "cells-not-replayed" if self._review.must_run else "set-up-unchecked"
-            self._plan.add(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message(code, why=failure.why)))
+            note = message("set-up-unchecked", why=failure.why)
+            self._plan.add(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note))
             return False
         host = self._checkout.host
         after = stored.values(present, set(before))

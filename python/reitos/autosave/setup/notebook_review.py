@@ -18,12 +18,13 @@ from reitos.autosave.merge.intentions import parse_path
 from reitos.autosave.merge.loop_code import LoopCode, find_scratch
 from reitos.autosave.merge.outcome import Kept, Outcome, label, variable_in
 from reitos.autosave.merge.statements import ANY, Path, Statement, overlap, variables_in
-from reitos.autosave.setup import notebook_history, notebook_inputs, notebook_program
+from reitos.autosave.setup import notebook_history, notebook_inputs, notebook_options, notebook_program
 from reitos.autosave.setup.notebook_edits import LaterEdits
 from reitos.autosave.setup.notebook_entry import Entry
 from reitos.autosave.setup.notebook_flow import CODE, Effect, Flow
 from reitos.autosave.setup.notebook_history import Originals
 from reitos.autosave.setup.notebook_program import Amendments, SetUpCell
+from reitos.autosave.setup.option_statements import OptionStatement
 from reitos.state.common.host import Host
 from reitos.state.common.reflection import ABSENT
 
@@ -58,6 +59,7 @@ class Review:
         self.relevant: set[str] = set()  # those, and the ones from which they were made
         self.rereads: set[str] = set()  # the statements whose inputs outside the kernel have changed
         self.unexpressed: list[Kept] = []  # the kept changes that the amended set-up lacks
+        self.outdated_options: list[OptionStatement] = []  # they have given a library an old value
         self.must_run = False
         self._built: set[str] = set()  # the edited statements whose results the merge cannot take
 
@@ -182,6 +184,9 @@ class Review:
         left_out = outcome.withheld | outcome.rebuilt
         left_out |= self.edits.by_set_up.keys() & map(variable_in, outcome.conflicts)
         self.must_run |= bool(left_out & changed & self.relevant)
+        self.outdated_options = list(notebook_options.find_outdated(self.flow, self.effect, self.edits,
+                                                                    self.entry.nested, self.namespace))
+        self.must_run |= bool(self.outdated_options)
         self.entry = entry  # last, because corrections/ judges the edits of the unfinished cell itself
         self._trace()
         return self.must_run

@@ -20,9 +20,10 @@ from reitos.autosave.corrections.corrections import Corrections
 from reitos.autosave.corrections.running_loops import TOP_LEVEL, SavedFrame
 from reitos.autosave.corrections.verdicts import SetUpResult
 from reitos.autosave.inputs.changed import ChangedInputs
+from reitos.autosave.merge.loop_code import parse
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.settings import outline, scopes, transplant
-from reitos.autosave.setup import devices, effects, last_result, pair, route
+from reitos.autosave.setup import devices, effects, last_result, library_options, option_statements, pair, route
 from reitos.autosave.setup.effects import NAME
 from reitos.autosave.setup.job import Job, Outcome, Side
 from reitos.autosave.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
@@ -107,7 +108,10 @@ class SetUp:
         before, after = self._run(work)
 
         changes = around_draft(lambda: self._draft_settings(after, saved))
+        changed_words = effects.words_in(changes)
         changes += list(effects.outer_loops(running_loops.loops_of(new)[:len(outer)], changes))
+        changes += library_options.find_changes(before.options, after.options)
+        changes += self._name_option_statements(changed_words)
         changes += effects.new_folders(before, after)
         changes += effects.new_environment(before, after)
         changes += effects.not_repeated(before, after)
@@ -118,6 +122,12 @@ class SetUp:
         if self._inputs and not changes:
             changes.append(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-unchanged")))
         self._add(changes)
+
+    def _name_option_statements(self, changed_words: set[str]) -> list[Change]:
+        """Returns a line for each statement of the cell or script that gives a library a changed setting."""
+        host = self._checkout.host
+        found = option_statements.find(parse(self._corrections.source, host), host.namespace)
+        return option_statements.lines((each for each in found if each.reads_any(changed_words)), self._plan)
 
     def _saved_inputs(self) -> ChangedInputs:
         """Returns the changed inputs, with the old text of each edited module, and of a script under %run."""

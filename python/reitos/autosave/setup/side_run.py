@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 from reitos.autosave.checks.outputs import is_result
 from reitos.autosave.corrections import own_modules
 from reitos.autosave.settings import differences, outline, scopes
-from reitos.autosave.setup import devices, job, offline, runners
+from reitos.autosave.setup import devices, job, library_options, offline, runners
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.follower import Follower
 from reitos.autosave.setup.job import Job, Outcome
@@ -150,6 +150,7 @@ class SideRun:
         outcome.lacks_input = any(map(os.path.getsize, filter(os.path.isfile, outcome.unread)))
         outcome.unread += [f"${name}" for name in inputs.environment if name not in self._variables_read]
         outcome.environment = dict(os.environ.items() - self._environment.items())
+        outcome.options = library_options.capture()
         outcome.skipped = offline.skipped
         with self._around.files.plainly():
             outcome.written = self._around.files.overlay.checksums(_may_be_read_later)
