@@ -53,15 +53,23 @@ test('plan: half the batch size, with default timers', async context => {
 });
 
 test('plan: restart and run all, first as saved', async context => {
-  await failAndRepair(context, await startDaemon(context, '--autosave-interval', '1'), CELLS, async (lab, offer) => {
+  await failAndRepair(context, await startDaemon(context, '--autosave-interval', '1'), CELLS, async (lab, offer, picture) => {
     await lab.edit(0, settings(32));
     await lab.execute('notebook:restart-run-all');
     await lab.dialog.locator('.jp-mod-accept').click();
     await press(lab.dialog, 'Continue');
+    await offer.getByRole('row', { name: /loader\.size 64 → 32/ }).waitFor();
+    await picture('after a restart');
     await press(offer, 'Continue as Saved');
     await lab.output(1, 'Continuing').waitFor();
+    await lab.output(1, 'MemoryError').waitFor();
+    // The earlier offer stays until the next poll, so only a status from after the cell's end shows the new one.
+    await lab.page.locator('.jp-Notebook .jp-InputPrompt', { hasText: '*' }).first().waitFor({ state: 'detached' });
+    await (await lab.page.waitForRequest(/reitos\/api\/kernels\/.*\/status/)).response();
     await offer.getByText('Continue and Run 1 Queued Cell').waitFor();
     await lab.execute('notebook:run-all-cells');
+    await lab.dialog.getByText('Start Over').waitFor();
+    await picture('failed as saved');
     await press(lab.dialog, 'Start Over');
     await lab.output(2, 'sizes [32, 32, 32, 32]').waitFor();
   });
