@@ -72,7 +72,7 @@ for callback in callbacks:
     callback({'loss': loss, 'size': len(batch)})
 with open('steps.log', 'a') as log:
     log.write(f'{model.steps} ')
-print('out', model.steps, epoch, batch, loss)"""
+print('out', model.steps, epoch, batch, loss, decimal.getcontext().prec)"""
 TWIN_LOOPS = """\
 def _epochs():
     epoch = 0
@@ -165,8 +165,12 @@ class Experiment:
     def prepare(self):
         return f"def prepare(value, scale):\n    return value / scale + {self.offset}"
 
+    def library_option(self):
+        """Returns a statement that hands a setting to a library, where no variable shows it."""
+        return f"decimal.getcontext().prec = 20 + int({self.setting('scale')})"
+
     def _definitions(self):
-        cells = {"imports": "import json, os, random, time, types\nfrom repair_cues import end_of\n"
+        cells = {"imports": "import decimal, json, os, random, time, types\nfrom repair_cues import end_of\n"
                             "random.seed(1)",
                  "classes": lines(CLASSES, WHILE_PASS if self.feed == "while loader" else RANGE_PASS),
                  "prepare": self.prepare()}
@@ -183,7 +187,7 @@ class Experiment:
         return {
             "data": self._data_cell(),
             "features": f"features = [prepare(value, {get('scale')}) for value in raw]\n"
-                        "held_out = features[-3:]",
+                        f"held_out = features[-3:]\n{self.library_option()}",
             "split": f"ids = {generator}.sample(range(20), 20)\ntrain_ids, test_ids = ids[:15], ids[15:]",
             "loader": f"data = Dataset(features, labels)\nloader = Loader(data, {get('batch_size')})",
             "model": f"model = Model({get('width')}, {get('initial')})",
