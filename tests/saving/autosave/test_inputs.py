@@ -19,7 +19,7 @@ LOOP = """for step in range(8):
     save_if(step == 2); kill_if(step == 3)
     save_if(step == 5, 'second save'); kill_if(step == 6, 'second kill')
 """
-READS = f"""import os, library
+READS = f"""import os, time, library
 {CUES}
 rate = os.environ["RATE"]
 name = os.path.expandvars("$SET")
@@ -27,7 +27,10 @@ options = {{name: value for name, value in os.environ.items() if name.startswith
 sizes = [len(open(name).read()) for name in ("a.yaml", "train.csv", "state.json", ".env")]
 has_token = bool(os.getenv("HF_TOKEN")), len(dict(os.environ)) > 0, len(os.listdir()) > 0
 samples, checkpoints = sorted(os.listdir("samples")), os.listdir("out")
-{LOOP}    fresh = open("flag").read(), open(f"samples/{{step}}").read(), os.environ["PAUSE"]
+{LOOP}    fresh = open("flag").read(), open(f"samples/{{step}}").read()
+    pause = int(os.environ["PAUSE"])
+    if pause > 2: raise ValueError
+    time.sleep(pause / 1000)
     open("state.json", "w").write(str(step))
     open(f"out/{{step}}", "w").close()
 """
@@ -68,8 +71,7 @@ def test_only_real_changes_stop_a_script(cli):
     (site / "library-1.dist-info").rename(site / "library-2.dist-info")
     cli.env.update(PAUSE="2", UNREAD="1", LIBRARY_MODE="1", HF_TOKEN=SECRET * 2, SLURM_JOB_ID="6234")
     same = "--out", "run-6234", "--port=2", "--lr"
-    assert changed_inputs(cli, *same, "1") == {"$PAUSE": "confirm", "library": "certain"}
-    cli.env["PAUSE"] = "1"
+    assert changed_inputs(cli, *same, "1") == {"$PAUSE": "certain", "library": "certain"}
     assert "--out run-4815" in cli(*RUN, "--", *same, "1", rc=KILLED).err
 
     write(cli, {"a.yaml": "a: 2", "train.csv": "1,2\n" * 99_999 + "1,3\n"})

@@ -32,8 +32,8 @@ def of_arguments(old: list[str], new: list[str]) -> list[Change]:
 
 
 def of_variable(name: str, saved: Variable, value: str | None) -> Change:
-    """Returns a line that needs consent even if the loop reads the variable: it may be another experiment."""
-    return Change(Kind.ENVIRONMENT, f"${name}", Verdict.CONFIRM, _short(saved.value), _short(value))
+    verdict = Verdict.CERTAIN if saved.only_paces_loop(name) else Verdict.CONFIRM
+    return Change(Kind.ENVIRONMENT, f"${name}", verdict, _short(saved.value), _short(value))
 
 
 def of_packages(saved: tuple[str, str] | None) -> list[Change]:

@@ -8,6 +8,7 @@ inputs_files = files(
   'fingerprints.py',
   'lines.py',
   'older_savepoints.py',
+  'pacing.py',
   'record.py',
   'recorder.py',
   'run_inputs.py',

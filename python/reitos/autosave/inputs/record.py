@@ -7,6 +7,7 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
+from reitos.autosave.inputs import pacing
 from reitos.autosave.inputs.file_states import FileState, FolderState
 from reitos.autosave.inputs.sites import LOOP, SET_UP, Site, is_read_by_loop
 from reitos.state.process import secret_values
@@ -19,6 +20,14 @@ SUMMARY_MAX = 200  # files, and folders
 class Variable:
     value: str | None  # as the process got it
     sites: tuple[Site, ...] = (SET_UP,)
+    readers: set[tuple[str, int]] = field(default_factory=set)  # the file and line of each read in this process
+    was_computed_with: bool = False  # an earlier process may have used it for more than pacing
+
+    def only_paces_loop(self, name: str) -> bool:
+        """Returns whether only the loop has read this variable, and only to sleep or to end the run."""
+        if self.was_computed_with or not is_read_by_loop(self.sites):
+            return False
+        return all(pacing.is_pacing(name, *reader) for reader in self.readers.copy())
 
 
 def is_secret(name: str, value: str | None) -> bool:
@@ -50,8 +59,9 @@ class Record:
                  for path, state in list(itertools.islice(self.files.items(), limit))}
         folders = {path: [state.mtime_ns, None if is_summary else state.names]
                    for path, state in list(itertools.islice(self.folders.items(), limit))}
+        paces = [name for name, variable in self.variables.copy().items() if variable.only_paces_loop(name)]
         return json.dumps({"files": files, "folders": folders, "variables": self.encode_variables(),
-                           "prefixes": sorted(self.prefixes), "incomplete": self.is_incomplete})
+                           "prefixes": sorted(self.prefixes), "incomplete": self.is_incomplete, "pacing": paces})
 
     @classmethod
     def decode(cls, text: str, contents: dict[str, bytes]) -> Record:
@@ -59,7 +69,8 @@ class Record:
         fields: dict[str, Any] = json.loads(text)
         record = cls(prefixes=set(fields["prefixes"]), is_incomplete=fields["incomplete"])
         for name, (value, is_in_loop) in fields["variables"].items():
-            record.variables[name] = Variable(value, (LOOP if is_in_loop else SET_UP,))
+            record.variables[name] = Variable(value, (LOOP if is_in_loop else SET_UP,),
+                                              was_computed_with=name not in fields.get("pacing", ()))
         for path, (size, mtime_ns, digest) in fields["files"].items():
             record.files[after_move(path)] = FileState(size, mtime_ns, digest, contents.get(path))
         for path, (mtime_ns, names) in fields["folders"].items():

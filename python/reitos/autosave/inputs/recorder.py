@@ -153,11 +153,15 @@ class Recorder:
         if not job_values.is_setting(name) or os.environ.get(name) != value:  # the program has set it
             return
         site = self.sites.current(caller)
-        if count and name in self.record.variables:
-            self._add_site(self.record.variables[name], site)
-            return
-        self.record.variables[name] = Variable(value, (site,))
-        self.revision += 1
+        variable = self.record.variables.get(name)
+        if count and variable:
+            self._add_site(variable, site)
+        else:
+            variable = self.record.variables[name] = Variable(value, (site,))
+        reader = caller.f_code.co_filename, caller.f_lineno or 0
+        if reader not in variable.readers:
+            variable.readers.add(reader)
+            self.revision += 1
 
     def on_mention(self, name: str) -> None:
         """Records a variable that may have been read from a copy. Only real reads give it sites."""
