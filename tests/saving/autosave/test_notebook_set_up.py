@@ -143,6 +143,18 @@ def test_a_value_reaches_the_library_option_that_it_has_set(nb):
     assert nb.value("last") == "0.3333"
 
 
+@extended
+def test_a_line_that_has_seeded_a_library_is_named_only_if_its_value_changes(nb):
+    nb.fail(settings="rate = 1\nconfig = {'seed': 5, 'label': 'first'}", report="random.seed(config['seed'])",
+            train=CELLS["train"].replace("= label", "= config['label']"))
+    nb.edit("settings", "first", "second")
+    nb.run_cells("settings")
+    assert json.loads(nb.text("%reitos continue --dry-run --json"))["outcome"] == "continues"
+    nb.edit("settings", "5", "6")
+    nb.run_cells("settings")
+    assert nb.doubts()["random.seed(config['seed'])"] == "library-has-old-value"
+
+
 def test_a_setting_is_refused_if_the_cells_cannot_run_again(nb):
     nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])
     nb.run("rate = 2")

@@ -131,6 +131,32 @@ def test_earlier_training_is_not_repeated(tmp_path):
     assert said.startswith("set-up-trains"), said
 
 
+OPTIONS = """
+import multiprocessing, numpy, pandas, torch
+from reitos.autosave.planning.changes import ChangePlan
+from reitos.autosave.setup import library_options
+
+def edited_set_up():
+    torch.set_num_threads(torch.get_num_threads() + 1)
+    torch.backends.cuda.matmul.allow_tf32 = True
+    numpy.seterr(all="raise")
+    pandas.set_option("display.max_rows", 7)
+    return library_options.capture()
+
+saved = library_options.capture()
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    edited = pool.apply(edited_set_up)
+for old, new in (saved, edited), (edited, saved):
+    ChangePlan(1, "", list(library_options.find_changes(old, new))).apply()
+    assert library_options.capture() == new != old
+"""
+
+
+def test_library_options_become_exactly_those_of_the_edited_set_up():
+    subprocess.run([ML_PYTHON, "-c", OPTIONS], env=os.environ | {"PYTHONPATH": str(REPO / "build/python")},
+                   timeout=scaled(300), check=True)
+
+
 NO_LANDLOCK = "scratch.sandbox.apply_landlock = lambda *_: False\n"  # these simulate older systems
 NO_NAMESPACES = "scratch.read_only.apply = lambda _: False\n"
 NATIVE_WRITER = """

@@ -10,6 +10,7 @@ decides whether that happens.
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -51,6 +52,11 @@ class Change:
     note: str = ""  # a message that says what accepting it does, or why it is refused
     apply: Callable[[], object] | None = None  # None if nothing is left to do
     is_in_effect: Callable[[], bool] | None = None  # reads the change back from the frames that will run
+
+
+def words_in(changes: list[Change]) -> set[str]:
+    """Returns the names of the variables, attributes and items in these lines."""
+    return {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)}
 
 
 @dataclass

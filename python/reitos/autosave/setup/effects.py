@@ -5,14 +5,13 @@ from __future__ import annotations
 import ast
 import functools
 import os
-import re
 from collections.abc import Iterator
 
 from reitos.autosave.checks.outputs import is_result
 from reitos.autosave.corrections import edits
 from reitos.autosave.corrections.running_loops import RunningLoop
 from reitos.autosave.files.rewind import shown
-from reitos.autosave.planning.changes import Change, Kind, Verdict
+from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
 from reitos.autosave.setup.job import Outcome
 from reitos.state.common.restored import abridged
 from reitos.wording.messages import from_record, message
@@ -68,11 +67,6 @@ def unknown_inputs(control: Outcome) -> Iterator[Change]:
     elif control.unknown:
         note = message("set-up-input-not-kept", files=abridged(list(map(shown, control.unknown))))
         yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)
-
-
-def words_in(changes: list[Change]) -> set[str]:
-    """Returns the names of the variables, attributes and items in these lines."""
-    return {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)}
 
 
 def outer_loops(loops: list[RunningLoop], changes: list[Change]) -> Iterator[Change]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import functools
 import importlib
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -41,19 +40,27 @@ def _read(library: str) -> Options:
     return dict(ambient.CAPTURES[AMBIENT_PARTS[library]]() or {})
 
 
+def _write_torch(torch: Any, name: str, wanted: Options) -> None:
+    names = [name]
+    if name in torch_options.LEGACY_TF32:  # writing it also overwrites these
+        names += (each for each in wanted if each.startswith("fp32 "))
+    for each in names:
+        _, write = torch_options.OPTIONS[each]
+        if wanted[each] not in (None, torch_options.read_option(torch, each)):  # None: absent or superseded
+            write(torch, wanted[each])
+
+
 def _write(library: str, name: str, wanted: Options) -> None:
     """Gives one option its value in `wanted`, or its default if it has none there."""
-    options = _read(library)
-    module = sys.modules[library]
+    module = importlib.import_module(library)
     if library == "decimal":
         setattr(module.getcontext(), name, wanted[name])
     elif (library, name) == ("torch", "threads"):
         module.set_num_threads(wanted[name])
     elif library == "torch":
-        _, write = torch_options.OPTIONS[name]
-        if wanted[name] not in (None, options[name]):  # None: a newer option supersedes it
-            write(module, wanted[name])
+        _write_torch(module, name, wanted)
     else:
+        options = _read(library)
         options.pop(name, None)
         if name in wanted:
             options[name] = wanted[name]

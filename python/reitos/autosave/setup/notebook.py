@@ -155,12 +155,12 @@ class NotebookChanges:
         elif must_run and not is_left_to_programs:
             note = message("set-up-failed", why=message("set-up-without-loop"))
             plan.add(Change(Kind.SETTING, "the set-up", Verdict.REFUSED, note=note))
-        plan.changes += option_statements.lines(review.outdated_options, plan)
         for count in self._corrected:
             plan.add(Change(Kind.CODE, f"cell [{count}]", Verdict.CONFIRM, note=message("edited-cell-not-run")))
         explained = notebook_doubts.add_left_out(review, outcome, plan, has_run)
         self._later.draft(plan, corrections.position, Intentions(review.edits.new, self._host.namespace),
                           notebook_doubts.find_remarks(review, outcome, has_run), explained)
+        plan.changes += option_statements.lines(review.outdated_options, plan.changes)
         amendments = review.accepted
         if has_run or not must_run:
             amendments = review.edits.amendments

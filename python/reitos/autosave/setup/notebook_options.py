@@ -1,12 +1,15 @@
-"""Finds the statements of a notebook's set-up that have given a library a value which has changed since."""
+"""Finds the statements of a notebook's set-up that have given a library a value which may have changed."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
-from reitos.autosave.merge.statements import Statement, variables_in
+from reitos.autosave.merge import values
+from reitos.autosave.merge.outcome import Kept, variable_in
+from reitos.autosave.merge.statements import Path, Statement, variables_in
 from reitos.autosave.setup import option_statements
 from reitos.autosave.setup.notebook_edits import LaterEdits
 from reitos.autosave.setup.notebook_flow import Effect, Flow
@@ -36,14 +39,44 @@ def find_outdated(flow: Flow, effect: Effect, edits: LaterEdits, nested: list[St
         if statement.is_code:
             continue
         if statement.text in unrun:
-            yield from option_statements.find([statement.node], namespace)
+            for each in option_statements.find([statement.node], namespace):
+                yield replace(each, is_edited=True)
         elif not flow.sees(statement, data):
             continue
         found = flow.options_set_by(statement)
         if not found or _is_up_to_date(statement, flow, edits, variables_in(data)):
             continue
         for each in found:
-            if each.reads_any(words):
+            if each.reads and not statement.binds:  # `configure(n)` may pass it on under another name
+                arguments = {path for path in statement.reads if path[0] in variables_in(data)}
+                yield replace(each, reads=each.reads | arguments)
+            elif each.reads_any(words):
                 yield each
-            elif each.reads and not statement.binds:  # `configure(n)` may pass it on under another name
-                yield each
+
+
+def _part_of(value: object, keys: Path) -> object:
+    """Returns the item or attribute at a path inside a dict or a plain object, or UNKNOWN."""
+    for key in keys:
+        if not isinstance(value, dict) and not values.has_only_attributes(value):
+            return values.UNKNOWN
+        value = values.entries(value).get(key, values.UNKNOWN)
+    return value
+
+
+def _has_old_value(path: Path, kept: list[Kept]) -> bool:
+    """Returns whether a path has the same plain value in a variable's saved object and in its replacement."""
+    changes = [change for change in kept if variable_in(change.path) == path[0]]
+    if not changes or any(change.path != path[0] or change.old is change.new for change in changes):
+        return False
+    old = _part_of(changes[0].old, path[1:])
+    new = _part_of(changes[-1].new, path[1:])
+    return values.is_literal(old) and values.is_literal(new) and old == new
+
+
+def reads_new_value(found: OptionStatement, effect: Effect, kept: list[Kept]) -> bool:
+    """Returns False for a statement such as `seed(config["seed"])` if only other items of `config` differ."""
+    changed = variables_in(effect.changed)
+    paths = [path for path in found.reads if path[0] in changed]
+    if found.is_edited or not paths:
+        return True
+    return not all(_has_old_value(path, kept) for path in paths)

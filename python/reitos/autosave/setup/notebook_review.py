@@ -184,8 +184,10 @@ class Review:
         left_out = outcome.withheld | outcome.rebuilt
         left_out |= self.edits.by_set_up.keys() & map(variable_in, outcome.conflicts)
         self.must_run |= bool(left_out & changed & self.relevant)
-        self.outdated_options = list(notebook_options.find_outdated(self.flow, self.effect, self.edits,
-                                                                    self.entry.nested, self.namespace))
+        found = notebook_options.find_outdated(self.flow, self.effect, self.edits, self.entry.nested,
+                                               self.namespace)
+        self.outdated_options = [each for each in found
+                                 if notebook_options.reads_new_value(each, self.effect, outcome.kept)]
         self.must_run |= bool(self.outdated_options)
         self.entry = entry  # last, because corrections/ judges the edits of the unfinished cell itself
         self._trace()

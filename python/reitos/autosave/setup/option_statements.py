@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos.autosave.merge.doubts import shown
-from reitos.autosave.merge.statements import Path, read_paths
-from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
+from reitos.autosave.merge.statements import Path, read_paths, variables_in
+from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
 from reitos.state.common.reflection import own_modules
 from reitos.wording.messages import message
 
@@ -33,6 +33,7 @@ class OptionStatement:
     text: str
     option: str  # the part that it assigns, or the function that it calls
     reads: set[Path]  # the program's values in it, and in the conditions under which it runs
+    is_edited: bool = False  # in a cell that has not run since
 
     def reads_any(self, words: set[str]) -> bool:
         """Returns whether it reads a variable, attribute or item that has one of these names."""
@@ -81,9 +82,15 @@ def find(nodes: Iterable[ast.AST], namespace: dict[str, Any],
             yield from find(ast.iter_child_nodes(node), namespace, conditions)
 
 
-def lines(found: Iterable[OptionStatement], plan: ChangePlan) -> list[Change]:
-    """Returns a line for each statement that the plan lacks. Environment variables have their own lines."""
-    known = {change.name for change in plan.changes}
-    names = dict.fromkeys(shown("", each.text) for each in found if not each.text.startswith("os.environ"))
-    return [Change(Kind.SETTING, name, Verdict.CONFIRM, note=message("library-has-old-value"))
-            for name in names if name not in known]
+def lines(found: Iterable[OptionStatement], changes: list[Change]) -> list[Change]:
+    """Returns a line for each statement that is edited or reads one of the `changes`, and is not among them."""
+    names = {change.name for change in changes}
+    words = words_in(changes)
+    added = {}
+    for each in found:
+        name = shown("", each.text)
+        if name in names or name.startswith("os.environ"):  # effects.py has the lines for those
+            continue
+        if each.is_edited or each.reads_any(words) or names & variables_in(each.reads):
+            added[name] = Change(Kind.SETTING, name, Verdict.CONFIRM, note=message("library-has-old-value"))
+    return list(added.values())

@@ -108,10 +108,10 @@ class SetUp:
         before, after = self._run(work)
 
         changes = around_draft(lambda: self._draft_settings(after, saved))
-        changed_words = effects.words_in(changes)
         changes += list(effects.outer_loops(running_loops.loops_of(new)[:len(outer)], changes))
+        setters = option_statements.find(parse(corrections.source, host), host.namespace)
+        changes += option_statements.lines(setters, changes)
         changes += library_options.find_changes(before.options, after.options)
-        changes += self._name_option_statements(changed_words)
         changes += effects.new_folders(before, after)
         changes += effects.new_environment(before, after)
         changes += effects.not_repeated(before, after)
@@ -122,12 +122,6 @@ class SetUp:
         if self._inputs and not changes:
             changes.append(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-unchanged")))
         self._add(changes)
-
-    def _name_option_statements(self, changed_words: set[str]) -> list[Change]:
-        """Returns a line for each statement of the cell or script that gives a library a changed setting."""
-        host = self._checkout.host
-        found = option_statements.find(parse(self._corrections.source, host), host.namespace)
-        return option_statements.lines((each for each in found if each.reads_any(changed_words)), self._plan)
 
     def _saved_inputs(self) -> ChangedInputs:
         """Returns the changed inputs, with the old text of each edited module, and of a script under %run."""
