@@ -18,10 +18,10 @@ LOOP = """for step in range(10):
     total += random.random()
     steps.append(step)
     print(step, end=" ")
-    if os.environ.get("SAVE_AT") == str(step):
+    if os.environ.get("REITOS_TEST_SAVE_AT") == str(step):
         cues.save_now()
     assert os.environ.get("FAIL_AT") != str(step)
-    if os.environ.get("KILL_AT") == str(step):
+    if os.environ.get("REITOS_TEST_KILL_AT") == str(step):
         cues.kill_now()"""
 CHECK = """plain = random.Random(1)
 expected = 0
@@ -42,7 +42,7 @@ def machine(tmp_path_factory):
 
 
 def die_in_loop(machine, first=LOAD, **options):
-    kernel = machine.start(SAVE_AT="3", KILL_AT="6", **options)
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6", **options)
     assert "saved after each cell" in kernel.run(first)
     kernel.run(SETUP)
     kernel.die_in(LOOP)
@@ -115,7 +115,7 @@ def test_continuing_after_run_all_on_a_new_machine(machine, tmp_path, mirror_is_
     prepare = "run_id = os.urandom(4).hex()\n!echo data > data.txt; echo $run_id > run.txt"
     loop = LOOP.replace("steps.append(step)", "steps.append(step)\n    with open('steps.csv', 'a') as log: "
                                               "print(step, open('data.txt').read().strip(), file=log)")
-    kernel = machine.start(SAVE_AT="3", KILL_AT="6")
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
     for source in mirror, SETUP, prepare, "!echo same > same.txt":
         kernel.run(source)
     run_id = kernel.run("print(run_id)")
@@ -156,10 +156,10 @@ def test_resuming_replaces_no_file_that_another_cell_wrote(machine, tmp_path):
 
 
 def test_a_continued_loop_continues_again(machine):
-    kernel = machine.start(SAVE_AT="3", KILL_AT="6")
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
     kernel.run(LOAD)
     kernel.die_in(f"{SETUP}\n{LOOP}")  # no cell has been saved
-    kernel = machine.start(SAVE_AT="7", KILL_AT="8")
+    kernel = machine.start(REITOS_TEST_SAVE_AT="7", REITOS_TEST_KILL_AT="8")
     kernel.run(LOAD)
     kernel.run("step = None")  # only reuses a name, so nothing is asked
     kernel.die_in("%reitos continue")
@@ -170,7 +170,7 @@ def test_a_continued_loop_continues_again(machine):
 
 
 def test_a_loop_that_has_failed_continues_after_a_restart(machine):
-    kernel = machine.start(SAVE_AT="3", FAIL_AT="6")
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", FAIL_AT="6")
     kernel.run(LOAD)
     kernel.run(SETUP)
     kernel.run(LOOP, "error")
@@ -325,10 +325,10 @@ INSTALLED_COMMAND = f"""#!{PYTHON}
 import os, sys, time, autosave_cues as cues
 for step in range(6):
     cues.save_if(step == 2)
-    while step == 4 and "IS_FIRST" in os.environ:
+    while step == 4 and "REITOS_TEST_IS_FIRST" in os.environ:
         time.sleep(0.05)
     with open("rows", "a") as rows:
-        print(sys.argv[1], step, "IS_FIRST" in os.environ, file=rows)
+        print(sys.argv[1], step, "REITOS_TEST_IS_FIRST" in os.environ, file=rows)
 """
 KILL_AFTER_SAVEPOINT = """import autosave_cues as cues
 from reitos.script.shell_command import Command
@@ -339,7 +339,7 @@ def test_an_installed_command_continues_under_a_hosts_own_shell(machine):
     first = f"exec({HOSTING + 'install(shell)'!r}, {{'shell': get_ipython(), '__name__': 'hosting'}})\n{LOAD}"
     (machine.work / "fit").write_text(INSTALLED_COMMAND)
     (machine.work / "fit").chmod(0o755)
-    kernel = machine.start(IS_FIRST="1")
+    kernel = machine.start(REITOS_TEST_IS_FIRST="1")
     kernel.run(first)
     kernel.run(f"exec({KILL_AFTER_SAVEPOINT!r}, {{}})")
     kernel.die_in("def train(name):\n    !./fit {name}\ntrain('{1}')")

@@ -21,7 +21,7 @@ rows = [{"input_ids": ids, "labels": ids} for ids in torch.randint(50, (20, 8))]
     def on_step_end(self, args, state, control, **rest):
         with open("steps.log", "a") as log:
             log.write(f"{state.global_step} ")
-        if "DOOMED" in os.environ and state.global_step in (6, 9):
+        if "REITOS_TEST_DOOMED" in os.environ and state.global_step in (6, 9):
             import autosave_cues
             autosave_cues.save_now() if state.global_step == 6 else autosave_cues.kill_now()
 
@@ -46,7 +46,7 @@ def test_lora_continues_on_a_new_machine(bucket, tmp_path_factory):
         expected = plain.run(OUTCOME)
         machine.replace()
 
-        kernel = machine.start(notebook=None, DOOMED="1")
+        kernel = machine.start(notebook=None, REITOS_TEST_DOOMED="1")
         for cell in first, *CELLS:
             kernel.run(cell)
         kernel.die_in(TRAIN, scaled(300))

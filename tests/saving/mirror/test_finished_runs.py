@@ -65,7 +65,7 @@ for epoch in range(5):
     optimizer.zero_grad()
     print("epoch", epoch, flush=True)
     save_if(epoch == 1)
-    kill_if(epoch == 3 and "DOOMED" in os.environ)
+    kill_if(epoch == 3 and "REITOS_TEST_DOOMED" in os.environ)
 torch.save(model.state_dict(), "model.pt")
 '''
 
@@ -240,7 +240,7 @@ def test_killed_continued_finished_and_returned_through_a_bucket(rent, bucket):
     machine = rent(TORCH, REITOS_MIRROR=bucket.url, REITOS_PYTHON=str(ML_PYTHON), OMP_NUM_THREADS="1",
                    **bucket.env())
     output, files = machine.run_plainly()
-    machine(*RUN, rc=-signal.SIGKILL, timeout=scaled(300), env=machine.env | {"DOOMED": "1"})
+    machine(*RUN, rc=-signal.SIGKILL, timeout=scaled(300), env=machine.env | {"REITOS_TEST_DOOMED": "1"})
     machine.await_exit()
     machine.replace()
     assert machine(*RUN, timeout=scaled(300)).out == output[output.index("epoch 2"):]

@@ -29,7 +29,7 @@ with open("train.log", "a") as log:
     for step in range(6):
         print(step, file=log)
         save_if(step == 2)
-        kill_if(step == 4 and "DOOMED" in os.environ)"""
+        kill_if(step == 4 and "REITOS_TEST_DOOMED" in os.environ)"""
 PROGRAM = f"""import os, time, autosave_cues
 {CUES}
 with open("train.log", "w") as log:
@@ -37,7 +37,7 @@ with open("train.log", "w") as log:
         print(step, file=log)
         print("step", step, flush=True)
         save_if(step == 2)
-        if step == 4 and "DOOMED" in os.environ:
+        if step == 4 and "REITOS_TEST_DOOMED" in os.environ:
             autosave_cues.wait_until_durable()
             hold_if(True)
 """
@@ -82,7 +82,7 @@ def files_of(daemon):
 
 
 def test_files_follow_the_version_and_then_the_savepoint(rent):
-    first = Notebook(rent(env={"DOOMED": "1"}))
+    first = Notebook(rent(env={"REITOS_TEST_DOOMED": "1"}))
     Path(first.d.root, "of-the-user.txt").touch()
     wait_for_file_clock()
     first.run(SETUP)
@@ -161,7 +161,7 @@ def test_files_can_be_turned_off(rent):
 
 
 def test_home_with_another_name(rent, tmp_path):
-    first = Notebook(rent("ada/work", {"DOOMED": "1", "HOME": str(tmp_path / "ada")}))
+    first = Notebook(rent("ada/work", {"REITOS_TEST_DOOMED": "1", "HOME": str(tmp_path / "ada")}))
     first.run(SETUP)
     first.calm()
     first.run(TRAIN, "error")
@@ -177,7 +177,7 @@ def test_home_with_another_name(rent, tmp_path):
 @pytest.mark.parametrize("continues", [True, False])
 def test_program_that_a_cell_started(rent, tmp_path, continues):
     data = tmp_path / "data"
-    first = Notebook(rent(env={"DOOMED": "1"}, data=data))
+    first = Notebook(rent(env={"REITOS_TEST_DOOMED": "1"}, data=data))
     first.run(f"open('train.py', 'w').write({PROGRAM!r})")
     first.calm()
     first.c.execute_async("!python train.py")

@@ -44,7 +44,7 @@ with open("train.log", "w") as log:
         query("insert into steps values (?)", [step])
         print("step", step, flush=True)
         save_if(step == 2)
-        kill_if(step == 4 and "DOOMED" in os.environ)
+        kill_if(step == 4 and "REITOS_TEST_DOOMED" in os.environ)
 print(os.path.getsize("data/prepared.bin"), query("select * from steps"))
 '''
 WAITING = f'''import os, time
@@ -53,7 +53,7 @@ SETUP
 for step in range(10 ** 9):
     if step == 1:
         print("running", flush=True)
-    if "GO" in os.environ:
+    if "REITOS_TEST_GO" in os.environ:
         break
     time.sleep(0.01)
 print("end", step > 0)
@@ -83,7 +83,7 @@ with open(out / "train.log", "w") as log:
         safetensors.torch.save_file(model.state_dict(), out / ("last" if epoch else "first"))
         print("epoch", epoch, loss.item(), flush=True)
         save_if(epoch == 1)
-        kill_if(epoch == 3 and "DOOMED" in os.environ)
+        kill_if(epoch == 3 and "REITOS_TEST_DOOMED" in os.environ)
 print(safetensors.torch.load_file(out / "first")["2.bias"].equal(torch.load(out / "epoch-0.pt")["2.bias"]))
 '''
 RANKS = '''import os, time, torch, torch.distributed as dist
@@ -97,7 +97,7 @@ def train():
             print(total.item(), file=log)
             if step == 1 and rank == 0:
                 print("running", flush=True)
-            if "GO" in os.environ and step % 8 == 7:
+            if "REITOS_TEST_GO" in os.environ and step % 8 == 7:
                 break
             time.sleep(0.02)
 
@@ -136,7 +136,7 @@ def rent(tmp_path):
 
 
 def kill_in_training(machine, command=RUN):
-    machine(*command, rc=-signal.SIGKILL, timeout=scaled(300), env={**machine.env, "DOOMED": "1"})
+    machine(*command, rc=-signal.SIGKILL, timeout=scaled(300), env={**machine.env, "REITOS_TEST_DOOMED": "1"})
     machine.await_exit()
 
 
@@ -147,7 +147,7 @@ def terminate(machine, *arguments):
     job.terminate()
     assert job.wait(DEADLINE) == -signal.SIGTERM
     machine.replace()
-    machine.env["GO"] = "1"
+    machine.env["REITOS_TEST_GO"] = "1"
     return job.communicate(timeout=DEADLINE)[1]
 
 
@@ -194,7 +194,7 @@ def test_ranks(rent, launcher):
     job.terminate()
     job.communicate(timeout=scaled(300))
     machine.replace()
-    done = machine(*command, timeout=scaled(300), env={**machine.env, "GO": "1"})
+    done = machine(*command, timeout=scaled(300), env={**machine.env, "REITOS_TEST_GO": "1"})
     assert done.out == "" and not re.search("NOT returned|Not replaced", done.err), done.err
     logs = [(machine.work / f"rank-{rank}.log").read_text().split() for rank in range(2)]
     assert logs[0] == logs[1] == [str(2 * step) for step in range(max(8, len(logs[0])))]
@@ -207,7 +207,7 @@ def test_a_notebook_run_continues_without_its_output(rent):
     cells = code(setup + "print('set up')"), code('query("create table' + loop)
     command = "run", "train.ipynb", "--resume"
     machine.notebook("train.ipynb", *cells)
-    machine(*command, rc=1, env={**machine.env, "DOOMED": "1"})
+    machine(*command, rc=1, env={**machine.env, "REITOS_TEST_DOOMED": "1"})
 
     def run_on_new_machine():
         machine.replace()
@@ -271,16 +271,16 @@ for step in range(8):
     with open("rows", "a") as rows:
         rows.write(str(step))
     save_if(step in (1, 4), f"save{{step}}")
-    kill_if(str(step) == os.environ.get("KILL_AT"))
+    kill_if(str(step) == os.environ.get("REITOS_TEST_KILL_AT"))
 print(open("best").read(), open("rows").read())
 """)
-    machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "KILL_AT": "2"})
+    machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "REITOS_TEST_KILL_AT": "2"})
     machine.await_exit()
     first = machine.home.rename(f"{machine.home}-first")
     try:
         machine.home.mkdir()
         machine.replace()
-        machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "KILL_AT": "5"})
+        machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "REITOS_TEST_KILL_AT": "5"})
         machine.await_exit()
     finally:
         shutil.rmtree(machine.home)
