@@ -61,7 +61,8 @@ class Record:
                    for path, state in list(itertools.islice(self.folders.items(), limit))}
         paces = [name for name, variable in self.variables.copy().items() if variable.only_paces_loop(name)]
         return json.dumps({"files": files, "folders": folders, "variables": self.encode_variables(),
-                           "prefixes": sorted(self.prefixes), "incomplete": self.is_incomplete, "pacing": paces})
+                           "prefixes": sorted(self.prefixes), "incomplete": self.is_incomplete,
+                           "pacing": paces})
 
     @classmethod
     def decode(cls, text: str, contents: dict[str, bytes]) -> Record:
