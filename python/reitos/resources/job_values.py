@@ -28,7 +28,8 @@ PLACEMENT = re.compile(
     r"|UV|VIRTUAL_ENV\w*|LOADEDMODULES|_LMFILES_|_ModuleTable\w+")  # the names of stored steps depend on it
 OF_THE_SESSION = re.compile(r"HOME|USER|LOGNAME|SHELL|TERM|LANG|DISPLAY|COLUMNS|LINES|HOST|TMP|TEMP|NSLOTS"
                             r"|(PBS|LSB|LSF|SGE|OAR|_CONDOR|AWS_BATCH|KUBERNETES|SSH|XDG|JPY|JUPYTER\w*)_\w+"
-                            r"|(HF|TORCH)_(HOME|\w+_CACHE)|\w+_NUM_THREADS|NCPUS")
+                            r"|(HF|TORCH)_(HOME|\w+_CACHE)|\w+_NUM_THREADS|NCPUS"
+                            r"|(MY_|K8S_)?(POD|POD_(NAME|NAMESPACE|IP|UID)|NODE_NAME)")
 ADDRESS_OPTION = re.compile(r"-*([\w.-]+[-_.])?(port|(master|coordinator)[-_](addr|address|ip|host)"
                             r"|rdzv[-_](endpoint|id)|dist[-_]url|local[-_]rank)")
 SECRET_OPTION = re.compile(r"--token|-*([\w.-]+[-_.])?(api[-_]?key|password|secret"
