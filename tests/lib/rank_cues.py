@@ -36,7 +36,7 @@ def _pass(moment):
     for victim, *when in plan[attempt] if attempt < len(plan) else ():
         if when == [int(os.environ["RANK"]), moment, passed.count(moment)]:
             pid = _find_victim(victim)
-            with open(".cache/kills", "a") as file:
+            with open(os.path.abspath(".cache/.kills"), "a") as file:  # neither undone nor named in a notice
                 print(attempt, victim, moment, file=file)
             os.kill(pid, signal.SIGTERM if victim == "stop" else signal.SIGKILL)
             if victim == "stop":

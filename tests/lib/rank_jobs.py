@@ -113,7 +113,7 @@ class RankJob(Cli):
                 "--master-addr=127.0.0.1", f"--master-port={self.port}"]
 
     def kills(self):
-        path = self.work / ".cache/kills"
+        path = self.work / ".cache/.kills"
         return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
 
     def launch(self, launcher):

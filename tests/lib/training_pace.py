@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-TICKS, PAUSE = Path(".cache/ticks"), Path(".cache/pause")
+TICKS, PAUSE = Path(".cache/.ticks"), Path(".cache/pause")
 
 
 def tick(*_, **__):

@@ -25,7 +25,7 @@ def step(saves):
     passed = vars(kernel.keeper).setdefault("steps", [])  # a savepoint would restore a global of this module
     passed.append(None)
     if len(passed) == 4:
-        with open(".cache/waiting", "a") as file:
+        with open(os.path.abspath(".cache/.waiting"), "a") as file:  # neither undone nor named in a notice
             print(os.environ["RANK"], os.environ["SLURMD_NODENAME"], file=file)
         list(iter(lambda: time.sleep(0.01) or service._active.schedule.urgent, True))
 '''
@@ -72,7 +72,7 @@ def test_ranks_swap_nodes_at_two_time_limits(job, slurm, command):
                    check=True, timeout=scaled(600))
     number = subprocess.check_output(["sbatch", "--parsable", "job.sh"], cwd=job.work, text=True,
                                      env=dict(env, FOLDER="run")).strip()
-    waiting, placements = job.work / ".cache/waiting", []
+    waiting, placements = job.work / ".cache/.waiting", []
     printed = job.work / f"slurm-{number}.out"
 
     def are_ranks_waiting():

@@ -44,10 +44,12 @@ def _was_written(path: str, since_ns: int) -> bool:
     return False
 
 
-def describe(changes: Changes) -> list[str]:
+def describe(changes: Changes, data_folder: str) -> list[str]:
     """Returns a notice if any of these files has changed since the savepoint."""
     paths = []
     for path, place in changes.places[IGNORED].items():
+        if path.startswith(data_folder + os.sep):  # that folder may itself lie in a cache
+            continue
         if MARK in place.entries and path not in changes.names and _was_written(path, min(changes.runs)):
             paths.append(path)
     if not paths:

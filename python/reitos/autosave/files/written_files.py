@@ -635,7 +635,7 @@ class WrittenFiles:
             try:
                 notices = self._undo(changes, log, folder, has_waited or is_as_saved, goes_back)
                 if self.may_have_run_on:
-                    notices += library_rows.describe(changes)
+                    notices += library_rows.describe(changes, self.data)
                 for file in reopened:
                     reopening.bind(file, self._root)
             except OSError as error:
