@@ -157,7 +157,7 @@ PYTHON_ALLOWED = {
     "autosave/inputs": f"modules {STATE_BASE} autosave/files autosave/checks autosave/planning",
     "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/planning",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge "
-                "autosave/checks autosave/clocks autosave/inputs autosave/planning",
+                "autosave/checks autosave/clocks autosave/inputs autosave/planning state/idling",
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/setup": f"modules analysis launch {STATE_BASE} state/saving state/restoring state/idling "
                       "autosave",

@@ -341,6 +341,7 @@ class _Attempt:
             self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
         if self._downtime.has_moved:
             saver.state.note_code(None)  # the cell's code does not show these changes
+        cell.protection.rehearsals.inherited = running.get("checked_classes", [])
         saver.coalescer.note_continued(running.get("includes", []))
         self._notes += report.describe_applied(self._plan, self.later.applied)  # last, so it hides no warning
         output.begin(self._autosave, running.get("transcript"), self._notes)

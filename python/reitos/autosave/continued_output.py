@@ -8,7 +8,7 @@ from typing import Any
 
 from reitos.autosave import displays
 from reitos.autosave.savepoints import Autosave
-from reitos.autosave.transcript import Transcript, display_id_of
+from reitos.autosave.transcript import Transcript, display_id_of, widget_of
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notice, Notices
 from reitos.wording import losses
@@ -17,7 +17,16 @@ from reitos.wording.messages import message
 
 AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/kernel_continue.c
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
+SUSPENDED = "reitos_suspended"  # likewise; see src/kernels/shim/suspended.h
 VISIBLE_LINES = 8  # an edit or a change that has no effect must not be folded away
+# These notes only say that a cell that has stepped aside goes on as if it had not.
+ROUTINE_CODES = {"downtime-skipped", "configuration-changed", "inputs-sampled"}
+
+
+def read_preemption_ticket(metadata: dict[str, Any]) -> dict[str, Any]:
+    """Returns the ticket of a request whose cell has stepped aside, or an empty dictionary."""
+    ticket = metadata.get(SUSPENDED)
+    return ticket if isinstance(ticket, dict) and "preemptions" in ticket else {}
 
 
 class ContinuedOutput:
@@ -35,7 +44,7 @@ class ContinuedOutput:
     def _is_in_place(self, autosave: Autosave) -> bool:
         """A command in another cell leaves the earlier output where it is, and so does a move to a job."""
         metadata = self._metadata
-        if metadata.get("reitos_suspended", {}).get("has_just_stopped"):
+        if metadata.get(SUSPENDED, {}).get("has_just_stopped"):
             return False
         is_same_cell = bool(autosave.cell_id) and metadata.get("cellId") == autosave.cell_id
         return is_same_cell or AUTOMATIC in metadata or IN_PLACE in metadata
@@ -43,7 +52,9 @@ class ContinuedOutput:
     def begin(self, autosave: Autosave, saved: bytes | None, notes: list[str]) -> None:
         """`saved`: from Transcript.capture(), which older savepoints lack."""
         transcript, outputs = self._transcript, json.loads(saved or "[]")
-        if transcript and saved and self._is_in_place(autosave):
+        has_stepped_aside = bool(read_preemption_ticket(self._metadata))
+        has_dead_widgets = has_stepped_aside and any(map(widget_of, outputs))
+        if transcript and saved and (has_dead_widgets or self._is_in_place(autosave)):
             transcript.publish("clear_output", {"wait": False})
             self._announce(autosave, notes)
             with displays.guarded(self._notices):
@@ -54,8 +65,14 @@ class ContinuedOutput:
         self._announce(autosave, notes)
         if transcript:
             transcript.adopt(outputs)
+        if has_stepped_aside:
+            self._updates.mark_shown(map(display_id_of, outputs))
 
     def _announce(self, autosave: Autosave, notes: list[str]) -> None:
+        if read_preemption_ticket(self._metadata):  # the shim shows that
+            if notes := [note for note in notes if code_of(note) not in ROUTINE_CODES]:
+                self._notices.show(losses.join(notes), False, visible_lines=VISIBLE_LINES)
+            return
         crash = self._metadata.get(AUTOMATIC)
         if not crash or not self._transcript:
             line = message("continuing", count=autosave.count, savepoint=autosave.describe())

@@ -23,6 +23,8 @@ autosave_files = files(
   'pause.py',
   'pending_graphs.py',
   'position.py',
+  'preemption.py',
+  'preemption_losses.py',
   'progress.py',
   'protection.py',
   'redirection.py',

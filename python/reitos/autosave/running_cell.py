@@ -50,6 +50,7 @@ from reitos.autosave.obstacle_log import ObstacleLog
 from reitos.autosave.pause import Pause
 from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
+from reitos.autosave.preemption import Preemption
 from reitos.autosave.protection import Protection
 from reitos.autosave.schedule import Schedule
 from reitos.state.common.event import Event
@@ -162,6 +163,7 @@ class RunningCell:
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
         self.protection = Protection(self, queue, saver)
+        self.preemption = Preemption(self, queue, saver)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
@@ -232,6 +234,7 @@ class RunningCell:
         self.pause_delay.withdraw()
         self._rewrites.close()
         self.protection.close()
+        self.preemption.close()
         self._boundaries.stop()
         self.interrupts.stop()
         self.pause.close()
@@ -308,7 +311,9 @@ class RunningCell:
         if self._is_polled:
             return True
         self._is_polled = True
-        patience = EARLY_PATIENCE_S if self.schedule.early else LIBRARY_PATIENCE_S
+        self.preemption.on_due()
+        others_wait = self.schedule.early or self.schedule.preempting
+        patience = EARLY_PATIENCE_S if others_wait else LIBRARY_PATIENCE_S
         library_ready_at = time.monotonic() + min(patience, self.schedule.interval / 10)
         if not _state.call_in_main_thread(functools.partial(self._on_poll, library_ready_at)):
             self._is_polled = False  # the next poll tries again
@@ -344,11 +349,12 @@ class RunningCell:
         self.pause.explain_delay(self.execution.obstacle)
 
     def _abandon_search(self) -> None:
-        """Stops tracing, which slows Python code down, and refuses any request to pause."""
+        """Stops tracing, which slows Python code down, and refuses any request to pause or step aside."""
         self._boundaries.stop()
         has_savepoint_in_command = self._child_obstacle == ""
         if not has_savepoint_in_command:
             self.execution.decline(self._obstacles.reported)
+        self.preemption.on_search_abandoned(self._obstacles.reported)
         if self.pause.is_pending:
             self.pause.refuse(self._obstacles.reported)
             self._saver.status_changed.emit()
@@ -578,7 +584,7 @@ class RunningCell:
         """Returns whether a save may start. `waiting_max` limits the earlier saves that are not durable yet."""
         if self.saving or self.pause.error is not None:
             return False
-        if self.schedule.urgent or self.schedule.pausing:
+        if self.schedule.urgent or self.schedule.pausing or self.schedule.preempting:
             waiting_max = math.inf
         if sender.is_busy() and self.schedule.can_wait():
             return False  # the cell would stall until the disk has taken the previous save
@@ -593,6 +599,7 @@ class RunningCell:
         """
         started = time.monotonic()
         was_writing = bool(self._queue.waiting)
+        is_preempted = self.schedule.preempting  # another thread may set it during the save
         record = AutosaveRecord(self.execution, self.host, where, lambda: find_obstacle(found))  # bound below
         self.saving = True
         if self._exit is not None:
@@ -603,8 +610,9 @@ class RunningCell:
             try:
                 if frames is not None:
                     self.namespace[VARIABLE] = self._capture_progress(frames, where)
-                self._choose_variables_to_compare()
-                loop_goes_on = not self.schedule.pausing and code_of(where) != "place-before-line"
+                self._choose_variables_to_compare(is_preempted)
+                may_stop = self.schedule.pausing or is_preempted
+                loop_goes_on = not may_stop and code_of(where) != "place-before-line"
                 with libraries_held(), run_magic.as_outside_scripts(), findings.collecting() as found:
                     self._rewrites.save(functools.partial(self._saver.save, record), loop_goes_on)
             except BaseException as error:  # a reducer of the notebook may raise anything
@@ -617,6 +625,7 @@ class RunningCell:
             if code_of(where) != "place-before-line":  # that one only serves to move the cell
                 self.protection.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
             self.protection.on_savepoint()
+            self.preemption.on_savepoint(frames, started, is_preempted)
             self.saved.emit()
         return record.resumable
 
@@ -629,15 +638,16 @@ class RunningCell:
             "includes": list(self._saver.coalescer.cells),
             "inputs": self.inputs.capture(),
             "amendments": self.amendments,
+            "checked_classes": self.protection.rehearsals.list_checked_classes(),
             "transcript": self.execution.capture_output(),
             "work": self.execution.work.capture(),
             "written": self.execution.capture_files(),
         }
 
-    def _choose_variables_to_compare(self) -> None:
+    def _choose_variables_to_compare(self, is_preempted: bool) -> None:
         """Makes the save check what the cell's code can reach, or everything if the cell is about to stop."""
         self._saver.state.note_code(self.source)
-        if self.schedule.requested or self.schedule.pausing:
+        if self.schedule.requested or self.schedule.pausing or is_preempted:
             self._saver.state.note_code(None)  # no later comparison finds what the code does not show
 
     def _report_failed_save(self, record: AutosaveRecord, error: BaseException) -> None:

@@ -54,6 +54,7 @@ class Schedule:
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
         self.requested = False  # likewise, but only a resumable one, and there is time to wait for it
         self.pausing = False  # likewise, and the cell stops there
+        self.preempting = False  # likewise, and the process may end there; see preemption.py
         self.early = False  # a resumable save is due before its time
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
@@ -94,8 +95,11 @@ class Schedule:
     def resumable_is_due(self) -> bool:
         return self.is_round_open() if self.is_round_open else self.is_own_time()
 
+    def _is_forced(self) -> bool:
+        return self.urgent or self.requested or self.pausing or self.preempting or self.early
+
     def is_own_time(self) -> bool:
-        if self.urgent or self.requested or self.pausing or self.early:
+        if self._is_forced():
             return True
         now = self._clock()
         if now - self._last_resumable < self.interval or now < self._postponed_until:
@@ -104,7 +108,7 @@ class Schedule:
 
     def can_wait(self) -> bool:
         """Whether a save that is due may be left to a later iteration, while the last one is being sent."""
-        if self.urgent or self.requested or self.pausing or self.early or self.is_round_open:
+        if self._is_forced() or self.is_round_open:
             return False
         return self._last_save == self._last_resumable  # after a snapshot, that may be an epoch away
 

@@ -18,7 +18,7 @@ from reitos.autosave import NotResumable, before_pause, command, continuation, f
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
-from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
+from reitos.autosave.continued_output import AUTOMATIC, SUSPENDED, ContinuedOutput, read_preemption_ticket
 from reitos.autosave.corrections import edited_cell
 from reitos.autosave.corrections.corrections import Corrections, Policy
 from reitos.autosave.corrections.frames import PlaceGone
@@ -58,7 +58,6 @@ from reitos.wording.messages import message, render
 
 POLLS_PER_INTERVAL = 20
 BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
-SUSPENDED = "reitos_suspended"  # likewise; see reitos.demand.suspension
 SHOWN_PLAN = "reitos_shown_plan"  # likewise: the ID of the only plan that `--apply` accepts
 CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose edits may be unsaved
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
@@ -320,6 +319,7 @@ class Autosaver:
             self._add_step_hook()
         file_guard.poll_unsaved_time(cell)
         cell.protection.poll()
+        cell.preemption.review()
         cell.review_pause_delay()
         cell.prepare_savepoint()
         if not self._polls_for_pause:
@@ -377,7 +377,8 @@ class Autosaver:
 
     def _starts_plainly(self, autosave: Autosave) -> bool:
         """Returns whether a batch notebook's cell runs from its first line, to keep newer work, and says so."""
-        if BATCH not in self._request_part("metadata"):
+        metadata = self._request_part("metadata")
+        if BATCH not in metadata or read_preemption_ticket(metadata):
             return False
         if self._command.earlier_cells:  # only loading the savepoint applies their corrections
             return False
@@ -388,6 +389,8 @@ class Autosaver:
         return True
 
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
+        if read_preemption_ticket(metadata):
+            return Policy.NONE
         if BATCH in metadata or self._host.is_script:
             return Policy.NOT_RUN
         if request.accepted_at is not None:
@@ -501,7 +504,7 @@ class Autosaver:
     def _export_answer(self) -> None:
         """Puts the command's answer to the plan into the environment, where the cell's programs find it too."""
         metadata = self._request_part("metadata")
-        if BATCH in metadata:  # `reitos run` has done so
+        if BATCH in metadata and not read_preemption_ticket(metadata):  # `reitos run` has done so
             return
         if self._command.apply:
             shown = re.sub(r"\W", "_", str(metadata.get(SHOWN_PLAN, ""))[:64], flags=re.ASCII)

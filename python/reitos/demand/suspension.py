@@ -33,6 +33,17 @@ class CannotMove(Exception):
     """Its text says why."""
 
 
+def send_ticket(kernel: Any, ticket: dict[str, object]) -> NoReturn:
+    """Asks the shim to queue the running request again, and waits to be killed. Flush the output first."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        workers.unlink_semaphores()
+        kernel.send_response(kernel.iopub_socket, "reitos_suspend", ticket)
+        time.sleep(KILL_S)
+    finally:
+        os._exit(1)  # no `finally` block of the cell may run
+
+
 class Suspension:
     """For the main thread. It applies the checks of a migration between cells, which `idle` knows."""
 
@@ -114,13 +125,7 @@ class Suspension:
             ticket["offer"] = (f"The cell is unfinished, and the variables are as before it. To resume it at "
                                f"{savepoint.describe()}, run {savepoint.quoted_command()}.")
         self.flush_output()
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
-        try:
-            workers.unlink_semaphores()
-            self._kernel.send_response(self._kernel.iopub_socket, "reitos_suspend", ticket)
-            time.sleep(KILL_S)
-        finally:
-            os._exit(1)  # no `finally` block of the cell may run
+        send_ticket(self._kernel, ticket)
 
     def flush_output(self) -> None:
         for stream in self._streams:

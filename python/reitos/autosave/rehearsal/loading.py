@@ -126,6 +126,14 @@ def _rebuild(job: Job, namespace: dict[str, Any], missing: dict[str, str],
     return inexact
 
 
+def _describe_unloaded(job: Job, missing: dict[str, str]) -> str:
+    """Names a saved variable that has not loaded, and that the run itself does not need; or returns ""."""
+    for name, why in missing.items():
+        if name not in job.unsaved:
+            return message("stay-for-variable", name=name, why=why)
+    return ""
+
+
 def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
     blame = Blame(job)  # its audit hook must precede those that refuse
     if not _isolate(job):
@@ -146,7 +154,7 @@ def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
                 return Verdict(FAILED, reason_of(error))
             return Verdict(UNCHECKED, message("check-inconclusive", why=error))
     if inexact is None:
-        return Verdict(CHECKED)
+        return Verdict(CHECKED, _describe_unloaded(job, missing))
     if job.lacks_surroundings or blame.has_reached_outside():
         return Verdict(UNCHECKED, message("check-inconclusive", why=inexact))
     return Verdict(UNPROTECTED, inexact)

@@ -58,6 +58,7 @@ class Rehearsal:
         self._where = where
         self._version = version
         self.cost = "its cost is unknown"
+        self.cpu_s = 0.0
         self.was_cut_short = True  # another attempt may get further
 
     def _is_running(self) -> bool:
@@ -77,6 +78,7 @@ class Rehearsal:
         if "state" not in result:
             return Verdict(UNCHECKED, message("check-died"), self._where, self._version)
         self.cost = f"{result['cpu_s']:.2f} CPU-seconds, {result['bytes'] >> 20} MiB"
+        self.cpu_s = result["cpu_s"]
         self.was_cut_short = result["was_cut_short"]
         return Verdict(result["state"], from_record(result["why"]), self._where, self._version)
 

@@ -36,6 +36,13 @@ ERRORS_MAX = 3  # after which the next savepoint is no reason to try again
 PENDING = message("check-pending")
 # Code in these modules may be in the middle of an exchange with the store, or of an import.
 UNINTERRUPTIBLE = "reitos.state.daemon.", "reitos.state.saving.", "reitos.state.restoring.", "importlib."
+# Tests cover the classes of these packages, so a new one does not keep a checked run from stepping aside.
+TRUSTED_PACKAGES = {"reitos", "numpy", "torch", *sys.stdlib_module_names}
+
+
+def _package_of(kind: str) -> str:
+    """Returns the top-level package of an entry of Findings.kinds, which reads "('module', 'name')"."""
+    return kind.removeprefix("('").partition("'")[0].partition(".")[0]
 
 
 def _may_interrupt_main_thread() -> bool:
@@ -67,10 +74,15 @@ class Rehearsals:
         self._kinds: frozenset[str] | None = None  # the classes that the last savepoint has written
         self._seen: set[str] = set()  # those of all savepoints, each of which writes only what has changed
         self._covered = 0  # how many had been seen at the last rehearsal
+        self._in_trial: frozenset[str] = frozenset()  # and which
+        self._checked: frozenset[str] = frozenset()  # those of the last rehearsal that has passed
+        self.inherited: list[str] = []  # the same, of the process that took the loaded savepoint
+        self.load_s = 0.0  # the CPU time of the last rehearsal
         self._tried: set[frozenset[str]] = set()
         self._unsaved: list[str] = []
         self._local_classes: dict[str, str] = {}
         self._has_passed = False
+        self._is_trusted = False
         self._count = 0
         self._errors = 0
         self._not_before = 0.0
@@ -85,8 +97,22 @@ class Rehearsals:
         self._unsaved = unsaved
         self._local_classes = _describe_locals(position)
 
+    def list_checked_classes(self) -> list[str]:
+        return sorted(self._checked)
+
+    def has_unchecked_classes(self) -> bool:
+        """Returns whether a savepoint has a doubtful class that no rehearsal has loaded. For any thread."""
+        return any(_package_of(kind) not in TRUSTED_PACKAGES for kind in self._seen - self._checked)
+
+    def trust_inherited(self) -> None:
+        """Spares a run that has only stepped aside another rehearsal, until it saves a doubtful class."""
+        self._checked = frozenset(self.inherited)
+        self._is_trusted = True
+
     def _is_wanted(self) -> bool:
         if self._kinds is None or self._errors >= ERRORS_MAX or time.monotonic() < self._not_before:
+            return False
+        if self._is_trusted and not self.has_unchecked_classes():
             return False
         if len(self._seen) > self._covered:
             return True
@@ -112,6 +138,9 @@ class Rehearsals:
         running.close()
         self._cell.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
         self._has_passed = outcome.state == CHECKED
+        if self._has_passed:
+            self._checked |= self._in_trial
+            self.load_s = running.cpu_s
         self._not_before = time.monotonic() + timers.rehearsal_after_s * 2 ** self._count
         self._count += 1
         if outcome.state == UNCHECKED and running.was_cut_short:
@@ -154,6 +183,7 @@ class Rehearsals:
             return
         self.delay = PENDING
         self._covered = len(self._seen)
+        self._in_trial = frozenset(self._seen)
         self._tried.add(self._kinds)
 
     def close(self) -> None:

@@ -58,10 +58,93 @@ def few(found: list[str], what: str) -> list[str]:
     return [f"{what} {f}" for f in found]
 
 
-class Activity:
+class ProcessActivity:
+    """The part that needs no kernel. `namespace` has the user's global variables."""
+
+    def __init__(self, namespace: dict[str, Any]) -> None:
+        self.namespace = namespace
+        self.mark = b""  # in the environment of orphans that end with this process
+        self.own: dict[int, tuple[int, int]] = {}  # the device and inode of each of the host's descriptors
+
+    def foreign_descriptors(self) -> Iterator[tuple[int, os.stat_result]]:
+        for fd, status in descriptors():
+            if self.own.get(fd) != (status.st_dev, status.st_ino):
+                yield fd, status
+
+    def servers(self) -> list[str]:
+        """Describes the listening TCP sockets."""
+        found = []
+        for fd, status in self.foreign_descriptors():
+            if not stat.S_ISSOCK(status.st_mode):
+                continue
+            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(fd)) as s:
+                is_network = s.family in (socket.AF_INET, socket.AF_INET6)
+                if is_network and s.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+                    found.append(f"listening socket: {self.end(s.getsockname)}")
+        return found[:SHOWN_MAX]
+
+    def children(self, ignored: Collection[int | None]) -> list[str]:
+        """Also those whose parent has ended: the shim is theirs then, and ends them with the kernel."""
+        found, me, shim = [], os.getpid(), os.getppid()
+        for name in filter(str.isdigit, os.listdir("/proc")):
+            with contextlib.suppress(OSError, ValueError, IndexError):
+                title, _, rest = Path(f"/proc/{name}/stat").read_bytes().partition(b" (")[2].rpartition(b") ")
+                state, parent, _, session = rest.split()[:4]
+                if int(name) == me or int(name) in ignored or state in b"ZX" or title == sender.NAME:
+                    continue
+                ours = me in (int(parent), int(session))
+                if not ours and self.mark and int(parent) == shim:
+                    ours = self.mark in Path(f"/proc/{name}/environ").read_bytes().split(b"\0")
+                if ours:
+                    found.append(f"{name} ({title.decode(errors='replace')})")
+        return few(found, "process")
+
+    @staticmethod
+    def written(fd: int, flushed: set[str]) -> str | None:
+        path = os.readlink(f"/proc/self/fd/{fd}")
+        flags = fcntl.fcntl(fd, fcntl.F_GETFL)
+        if flags & os.O_ACCMODE == os.O_RDONLY or flags & os.O_PATH or not path.startswith("/"):
+            return None
+        if path in flushed or QUIET_DEVICES.fullmatch(path) or QUIET_FILES.fullmatch(path):
+            return None
+        return f"file open for writing: {path}"
+
+    @staticmethod
+    def end(ask: Callable[[], Any]) -> str:
+        try:
+            address = ask()
+        except OSError:
+            return ""
+        if isinstance(address, tuple):
+            return f"{address[0]}:{address[1]}"
+        if isinstance(address, bytes):  # abstract: it starts with a NUL, and may be padded with more
+            return address.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
+        return str(address)
+
+    def is_service(self, thread: threading.Thread | None, frame: types.FrameType | None) -> bool:
+        outer = None  # module of the function that the thread was made for
+        while frame is not None:
+            if frame.f_globals is self.namespace:
+                return False
+            module = frame.f_globals.get("__name__", "")
+            if module != "threading":
+                outer = module
+            elif frame.f_code.co_name == "run":
+                break  # ipykernel 6 calls it from a function of its own
+            frame = frame.f_back
+        names = outer, type(thread).__module__
+        return any(n.partition(".")[0] in SERVICES for n in names if isinstance(n, str))
+
+    def is_idle_script_loop(self, thread: threading.Thread | None) -> bool:
+        """Returns False, because only IPython has script magics."""
+        return False
+
+
+class Activity(ProcessActivity):
     """Create it before the notebook runs: the descriptors that are open by then are the kernel's own."""
 
     def __init__(self, app: Any, loop: asyncio.AbstractEventLoop, link: Link) -> None:
+        super().__init__(app.shell.user_ns)
         self.app, self.shell, self.kernel, self.loop, self.link = app, app.shell, app.kernel, loop, link
         self.mark = f"REITOS_KERNEL_ID={os.environ.get('REITOS_KERNEL_ID', '')}".encode()
         self.own = {fd: (st.st_dev, st.st_ino) for fd, st in descriptors()}
@@ -79,22 +162,6 @@ class Activity:
         idle = workers.find_idle()
         return bool(self.threads(idle.threads) or self.tasks() or self.children(idle.pids))
 
-    def children(self, ignored: Collection[int | None]) -> list[str]:
-        """Also those whose parent has ended: the shim is theirs then, and ends them with the kernel."""
-        found, me, shim = [], os.getpid(), os.getppid()
-        for name in filter(str.isdigit, os.listdir("/proc")):
-            with contextlib.suppress(OSError, ValueError, IndexError):
-                title, _, rest = Path(f"/proc/{name}/stat").read_bytes().partition(b" (")[2].rpartition(b") ")
-                state, parent, _, session = rest.split()[:4]
-                if int(name) == me or int(name) in ignored or state in b"ZX" or title == sender.NAME:
-                    continue
-                ours = me in (int(parent), int(session))
-                if not ours and int(parent) == shim:
-                    ours = self.mark in Path(f"/proc/{name}/environ").read_bytes().split(b"\0")
-                if ours:
-                    found.append(f"{name} ({title.decode(errors='replace')})")
-        return few(found, "process")
-
     def files(self, flushed: set[str]) -> list[str]:
         """Descriptors that lead out of the process."""
         # IPython's thread opens a journal whenever it records a cell, which can be slow on a busy disk.
@@ -110,16 +177,6 @@ class Activity:
                 if text and not (is_socket and fd in pooled()):
                     found.append(text)
         return list(dict.fromkeys(found))[:SHOWN_MAX]
-
-    @staticmethod
-    def written(fd: int, flushed: set[str]) -> str | None:
-        path = os.readlink(f"/proc/self/fd/{fd}")
-        flags = fcntl.fcntl(fd, fcntl.F_GETFL)
-        if flags & os.O_ACCMODE == os.O_RDONLY or flags & os.O_PATH or not path.startswith("/"):
-            return None
-        if path in flushed or QUIET_DEVICES.fullmatch(path) or QUIET_FILES.fullmatch(path):
-            return None
-        return f"file open for writing: {path}"
 
     def connection(self, fd: int) -> str | None:
         channel = self.link.channel
@@ -138,18 +195,6 @@ class Activity:
                 if s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] in TCP_CLOSED:
                     return None
             return f"connection open: {ends[1] or ends[0]}"
-
-    @staticmethod
-    def end(ask: Callable[[], Any]) -> str:
-        try:
-            address = ask()
-        except OSError:
-            return ""
-        if isinstance(address, tuple):
-            return f"{address[0]}:{address[1]}"
-        if isinstance(address, bytes):  # abstract: it starts with a NUL, and may be padded with more
-            return address.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
-        return str(address)
 
     def threads(self, ignored: Collection[threading.Thread | None]) -> list[str]:
         """Python's, but those that serve the kernel and idle workers of a pool."""
@@ -170,20 +215,6 @@ class Activity:
         loop = getattr(self.shell.magics_manager.registry.get("ScriptMagics"), "event_loop", None)
         return (loop is not None and getattr(thread, "_target", None) == loop.run_forever
                 and not asyncio.all_tasks(loop))
-
-    def is_service(self, thread: threading.Thread | None, frame: types.FrameType | None) -> bool:
-        outer = None  # module of the function that the thread was made for
-        while frame is not None:
-            if frame.f_globals is self.shell.user_ns:
-                return False
-            module = frame.f_globals.get("__name__", "")
-            if module != "threading":
-                outer = module
-            elif frame.f_code.co_name == "run":
-                break  # ipykernel 6 calls it from a function of its own
-            frame = frame.f_back
-        names = outer, type(thread).__module__
-        return any(n.partition(".")[0] in SERVICES for n in names if isinstance(n, str))
 
     def coroutines(self) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yields the name and the globals of each unfinished task on the main loop."""

@@ -152,6 +152,16 @@ class Idle:
                 *(() if wanted else self.gaps.doubts()), *self.activity.losses(), *self.activity.peers()]
 
 
+def changed_code(imports):
+    """Yields a reason for each package or module of which a new process would import another version."""
+    packages = imports.changed_packages()
+    for change in packages[:SHOWN_MAX]:
+        yield message("awake-package-changed", change=change)
+    edited = modules.outdated() + ([] if packages else imports.changed_modules())
+    for name in [name for name in dict.fromkeys(edited) if not modules.has_same_source(name)][:SHOWN_MAX]:
+        yield message("awake-module-changed", name=name)
+
+
 class StateGaps:
     """Says why the saved state could not replace the kernel's variables, settings and modules."""
 
@@ -199,14 +209,7 @@ class StateGaps:
             yield message("awake-library-state", name=name, cell=cell)
 
     def changed_code(self):
-        """A new process would import it."""
-        imports = self.recovery.imports
-        packages = imports.changed_packages()
-        for change in packages[:SHOWN_MAX]:
-            yield message("awake-package-changed", change=change)
-        edited = modules.outdated() + ([] if packages else imports.changed_modules())
-        for name in [name for name in dict.fromkeys(edited) if not modules.has_same_source(name)][:SHOWN_MAX]:
-            yield message("awake-module-changed", name=name)
+        return changed_code(self.recovery.imports)
 
     def doubts(self):
         for name in autograd.variables_with_live_graphs(self.shell.user_ns)[:SHOWN_MAX]:

@@ -20,7 +20,7 @@ from typing import Any
 from reitos.state.common import departure
 from reitos.state.common.reflection import is_a
 from reitos.state.frames import frame_reader
-from reitos.state.idling.activity import Activity
+from reitos.state.idling.activity import ProcessActivity
 from reitos.state.objects import workers
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.parts import waits_for_work
@@ -106,7 +106,7 @@ def _is_known(frames: list[types.FrameType]) -> bool:
     return any(f"{_module(frame)}.".startswith(packages) for frame in frames[-1:])
 
 
-def _count(activity: Activity, restarted: set[threading.Thread | None]) -> Census:
+def _count(activity: ProcessActivity, restarted: set[threading.Thread | None]) -> Census:
     census, known = Census(), {thread.ident: thread for thread in threading.enumerate()}
     for ident, frame in sys._current_frames().items():
         thread = known.get(ident)
@@ -132,7 +132,7 @@ def _count(activity: Activity, restarted: set[threading.Thread | None]) -> Censu
     return census
 
 
-def take_census(activity: Activity, idle_workers: workers.IdleWorkers) -> Census:
+def take_census(activity: ProcessActivity, idle_workers: workers.IdleWorkers) -> Census:
     """An idle thread must be seen twice, because it may take its last item while its queue is examined."""
     deadline, was_quiet = time.monotonic() + BUSY_WAIT_S, False
     while True:

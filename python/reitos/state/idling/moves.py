@@ -23,7 +23,7 @@ from reitos.state.common import departure
 from reitos.state.common.names import cell_sources, user_names
 from reitos.state.common.restored import abridged, variable_of
 from reitos.state.idling import library_threads
-from reitos.state.idling.activity import SHOWN_MAX, Activity, descriptors, few
+from reitos.state.idling.activity import Activity, ProcessActivity, few
 from reitos.state.objects import reach, workers
 from reitos.state.process import ambient
 from reitos.wording.messages import message
@@ -45,7 +45,7 @@ def _with_remedy(reasons: Iterable[str], remedy: str) -> list[str]:
     return [f"{text} ({remedy})"] if text else []
 
 
-def _helper_pids() -> set[int | None]:
+def helper_pids() -> set[int | None]:
     found: set[int | None] = set()
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -62,6 +62,20 @@ def _open_files(descriptor_paths: dict[int, str]) -> Iterator[tuple[Any, str]]:
             with contextlib.suppress(OSError, ValueError):  # it is closed, or has no descriptor
                 if v.fileno() in descriptor_paths:
                     yield v, descriptor_paths[v.fileno()]
+
+
+def flush_files(activity: ProcessActivity) -> dict[int, tuple[Any, str]]:
+    """Flushes the files that are open for writing. Returns each with its path, by id(). Raises OSError."""
+    paths = {}
+    for fd, status in activity.foreign_descriptors():
+        with contextlib.suppress(OSError):
+            if stat.S_ISREG(status.st_mode) and activity.written(fd, set()):
+                paths[fd] = os.readlink(f"/proc/self/fd/{fd}")
+    files = {id(file): (file, path) for file, path in _open_files(paths)}
+    for file, _ in files.values():
+        with contextlib.suppress(ValueError):  # another thread has closed it
+            file.flush()
+    return files
 
 
 class MoveRule:
@@ -106,43 +120,34 @@ class MoveRule:
         activity, idle = self._activity, workers.find_idle()
         census = library_threads.take_census(activity, idle)
         self._idle_threads = census.idle
-        work = [*activity.children(idle.pids | _helper_pids()), *few(census.working, "thread"),
-                *few(activity.tasks(), "task"), *self._servers()]
+        work = [*activity.children(idle.pids | helper_pids()), *few(census.working, "thread"),
+                *few(activity.tasks(), "task"), *activity.servers()]
         reasons = _with_remedy(work, f"still running: {END_IT}")
         return reasons + _with_remedy(activity.sessions(), f"close it, or run {FORCED_RESTART}")
-
-    def _foreign_descriptors(self) -> Iterator[tuple[int, os.stat_result]]:
-        for fd, status in descriptors():
-            if self._activity.own.get(fd) != (status.st_dev, status.st_ino):
-                yield fd, status
 
     def _descriptor_variables(self) -> list[str]:
         """A restored number would name another file. Only the cells' source tells it from other integers."""
         namespace = self._shell.user_ns
         sources = "\n".join(text for text in cell_sources(namespace) if type(text) is str)
-        open_now = {fd for fd, _ in self._foreign_descriptors()}
+        open_now = {fd for fd, _ in self._activity.foreign_descriptors()}
         return [f"{name} is an open file descriptor (run `os.close({name}); del {name}`)"
                 for name in sorted(set(ASSIGNED_DESCRIPTOR.findall(sources)))
                 if type(namespace.get(name)) is int and namespace[name] in open_now]
 
-    def _servers(self) -> list[str]:
-        found = []
-        for fd, status in self._foreign_descriptors():
-            with contextlib.suppress(OSError):
-                text = self._activity.connection(fd) if stat.S_ISSOCK(status.st_mode) else None
-                if text and text.startswith("listening"):
-                    found.append(text)
-        return found[:SHOWN_MAX]
+    def prepare(self, request: dict[str, Any] | None = None, is_quiet: bool = False) -> list[str]:
+        """After the last save. Returns reasons to stay. `request` shows notices; by default, the last one.
 
-    def prepare(self, request: dict[str, Any] | None = None) -> list[str]:
-        """After the last save. Returns reasons to stay. `request` shows notices; by default, the last one."""
+        With `is_quiet`, only the log names the idle helpers that end.
+        """
         reasons = [why for step in departure.steps for why in step()]
         ending = [f"thread {name}" for name in self._idle_threads]
         try:
             ending += [f"open file {path}" for path in self._flush_files()]
         except OSError as error:
             reasons.append(f"an open file cannot be written: {error} (free some space, or close it)")
-        if not reasons and (new := sorted(set(ending) - self._announced)):
+        if is_quiet and ending:
+            self._notices.log(f"idle helpers end with the process: {abridged(ending)}")
+        elif not reasons and (new := sorted(set(ending) - self._announced)):
             self._announced.update(new)
             self._notices.warn_in(request or self._activity.kernel.get_parent("shell"),
                                   message("move-ends-helpers", helpers=abridged(new)))
@@ -150,15 +155,7 @@ class MoveRule:
 
     def _flush_files(self) -> set[str]:
         """Returns the paths of those that neither a variable nor a handler of logs holds."""
-        paths = {}
-        for fd, status in self._foreign_descriptors():
-            with contextlib.suppress(OSError):
-                if stat.S_ISREG(status.st_mode) and self._activity.written(fd, set()):
-                    paths[fd] = os.readlink(f"/proc/self/fd/{fd}")
-        files = {id(file): (file, path) for file, path in _open_files(paths)}
-        for file, _ in files.values():
-            with contextlib.suppress(ValueError):  # another thread has closed it
-                file.flush()
+        files = flush_files(self._activity)
         if not files:
             return set()
         holders = dict(user_names(self._shell.user_ns, self._shell))

@@ -185,3 +185,9 @@ def changes_since(saved: tuple[str, str] | None) -> list[str]:
         return []
     installed = list_distributions(site_stamp())
     return [message("packages-changed", packages=", ".join(describe(*each, installed) for each in changes))]
+
+
+def current_watch() -> ImportWatch:
+    """Returns the watch of a process that saves its state."""
+    assert _watch is not None
+    return _watch
