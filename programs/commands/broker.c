@@ -163,6 +163,8 @@ static const struct cli_option options[] = {
     {"config", 0, "FILE", "configuration file for the options below, in the daemon's format"},
     {"lend-policy", 0, "interactive|on-demand|fair-share|las", "queue order"},
     {"lend-preempt", 0, "SECONDS", "pause a GPU cell after this time for cells that have run less"},
+    {"lend-savepoints", 0, "auto|always|off", "when to preempt a run through its savepoint"},
+    {"lend-max-loss", 0, "PERCENT", "share of a long run's time that hand-overs may take"},
     {"lend-half-life", 0, "SECONDS", "fair-share: half-life of past usage"},
     {"lend-long", 0, "SECONDS", "las: run time after which a cell may be paused"},
     {"lend-hold", 0, "SECONDS", "maximum duration of %reitos hold"},

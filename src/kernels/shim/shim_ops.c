@@ -8,6 +8,7 @@
 #include "device/carbon.h"
 #include "device/usage.h"
 #include "lease/allowance.h"
+#include "lease/suspension.h"
 #include "shim/kenv.h"
 #include "shim/shim_own.h"
 
@@ -128,6 +129,9 @@ static void set_lend(struct shim *s, const json_t *r)
                              .half_life_us = json_get_int(r, "half_life_s", 86400) * SCHED_SECOND,
                              .long_us = json_get_int(r, "long_s", 600) * SCHED_SECOND,
                              .quantum_us = json_get_int(r, "preempt_s", 0) * SCHED_SECOND,
+                             .savepoints = suspension_mode(json_get_str(r, "savepoints", "auto")),
+                             .loss_percent =
+                                 (uint8_t)json_get_int(r, "max_loss", SCHED_LOSS_PERCENT),
                              .exclusive = json_get_bool(r, "exclusive", 0),
                              .hold_us = json_get_int(r, "hold_s", 0) * SCHED_SECOND,
                              .page_out = json_get_int(r, "page_out", 0),

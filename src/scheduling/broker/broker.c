@@ -13,6 +13,7 @@
 #include "device/device.h"
 #include "lease/hotplug.h"
 #include "lease/residency.h"
+#include "lease/suspension.h"
 
 #define TICK_MS 200
 #define POLL_TICKS 5    /* between polls of NVML */
@@ -58,6 +59,7 @@ static void on_tick(void *arg)
         if (client->hello_deadline_us && now > client->hello_deadline_us)
             broker_client_reject(client, "no hello was received in time");
     }
+    list_foreach(it, &b->leases) lease_check_suspension(container_of(it, struct lease, link));
     list_foreach(it, &b->leases) revocation_check(container_of(it, struct lease, link), elapsed_us);
     if (b->pool_ops)
         b->pool_ops->tick(b);
@@ -88,6 +90,8 @@ static int start_scheduler(struct broker *b, struct err *e)
     struct lend_conf conf = {.data = b->data,
                              .policy = sched_policy(conf_policy(options)),
                              .quantum_us = conf_preempt_s(options) * SCHED_SECOND,
+                             .savepoints = suspension_mode(options->lend_savepoints),
+                             .loss_percent = (uint8_t)options->lend_max_loss,
                              .exclusive = options->gpu_exclusive,
                              .half_life_us = options->lend_half_life * SCHED_SECOND,
                              .long_us = options->lend_long * SCHED_SECOND,

@@ -162,6 +162,8 @@ void lease_close(struct lease *lease);  /* vacates it, erases its record and fre
 void lease_deny(struct lease *lease, int code, const char *why); /* its waiting request */
 void lease_free(struct lease *lease);                            /* keeps its record */
 void lease_settle(struct lease *lease);                          /* charges unpaid_us */
+/* Counts a suspension as failed if the client has not answered in time. */
+void lease_check_suspension(struct lease *lease);
 
 /* publish.c */
 void publish_now(struct broker *b); /* records and announces what has changed */

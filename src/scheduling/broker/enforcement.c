@@ -134,6 +134,8 @@ static void enforce_reservations(struct lease *lease, int64_t now_us)
     int64_t elapsed_us = now_us - d->since_us;
     if (loan_status(&lease->loan)->preempting)
         return; /* revocation.c has the deadline for that */
+    if (loan_status(&lease->loan)->suspending)
+        return; /* lease_check_suspension() has the deadline for that */
     if (d->step == DISPLACEMENT_STARTED && elapsed_us > PAUSE_WAIT_US)
         send_demand(lease, "warn", reservation);
     else if (d->step == DISPLACEMENT_WARNED && elapsed_us > YIELD_GRACE_S * SCHED_SECOND)

@@ -7,8 +7,10 @@
 #include "base/sys.h"
 #include "broker/broker_own.h"
 #include "lease/residency.h"
+#include "lease/suspension.h"
 
 #define LEASES_PER_USER 256
+#define ANSWER_MARGIN_US (30 * SCHED_SECOND) /* beyond the shim's own deadline for a suspension */
 
 static void on_loan_event(void *arg, enum loan_event event)
 {
@@ -16,6 +18,8 @@ static void on_loan_event(void *arg, enum loan_event event)
     struct loan *loan = &lease->loan;
     if (loan_status(loan)->preempting && !lease->decision.pause)
         lease->decision.pause = sys.mono_us();
+    if (loan_status(loan)->suspending && !lease->decision.suspend)
+        lease->decision.suspend = sys.mono_us();
     /* Only a shim that does not meter its processes needs this. */
     bool must_release = loan_status(loan)->preempting || loan_status(loan)->wanted_us;
     if (event == LOAN_WANTED && must_release && !lease->report.bytes)
@@ -90,7 +94,7 @@ static void end_request(struct lease *lease, uint64_t left)
     lend_set_resident(loan, resident);
     audit_vacated(lease, loan_state(loan) == LOAN_HAS && !resident ? loan_devices(loan) : 0);
     lend_end(lease->broker->lend, loan);
-    lease->decision.pause = 0;
+    lease->decision.pause = lease->decision.suspend = 0;
     struct loan_usage usage = loan_usage(loan);
     if (usage.granted_us)
         log_usage(lease, &usage);
@@ -121,6 +125,7 @@ void lease_vacate(struct lease *lease)
 void lease_detach(struct lease *lease)
 {
     lease->client = NULL;
+    suspension_offer(lease->broker->lend, &lease->loan, NULL);
     if (loan_state(&lease->loan) != LOAN_HAS) /* it asks again if it reconnects */
         end_request(lease, 0);
     if (!loan_state(&lease->loan) && !loan_idle_devices(&lease->loan))
@@ -156,6 +161,37 @@ void lease_close(struct lease *lease)
         log_warn("cannot erase a finished lease", "reason", e.msg, NULL);
     lease->broker->homes_changed |= lease->report.home != 0;
     lease_free(lease);
+}
+
+/* ---- suspensions ---- */
+
+static void fail_suspension(struct lease *lease)
+{
+    lease->decision.suspend = 0;
+    suspension_failed(lease->broker->lend, &lease->loan);
+}
+
+void lease_check_suspension(struct lease *lease)
+{
+    int64_t asked_us = lease->decision.suspend;
+    int64_t timeout_us = suspension_timeout_us(&lease->loan) + ANSWER_MARGIN_US;
+    if (!asked_us || sys.mono_us() - asked_us < timeout_us)
+        return;
+    log_warn("a run did not step aside in time, and keeps its lease", "user", lease->account->name,
+             "kernel", lease->report.kernel, NULL);
+    fail_suspension(lease);
+}
+
+static void apply_offer(struct lease *lease)
+{
+    const struct lease_report *r = &lease->report;
+    struct lend *lend = lease->broker->lend;
+    struct sched_suspension cost = {.save_us = r->save_us, .restart_us = r->restart_us};
+    suspension_offer(lend, &lease->loan, r->offered ? &cost : NULL);
+    if (!r->suspended && loan_status(&lease->loan)->returning)
+        suspension_forget(lend, &lease->loan);
+    if (lease->decision.suspend && r->declined == lease->decision.suspend)
+        fail_suspension(lease);
 }
 
 /* ---- reports ---- */
@@ -269,6 +305,8 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
     lease->report = *r;
     identify_processes(lease, r);
     if (r->serial != lease->decision.serial || r->state == LOAN_NONE) {
+        if (r->suspended && r->suspended == lease->decision.serial)
+            suspension_done(lease->broker->lend, loan);
         end_request(lease, (uint64_t)r->left);
         lease->decision.serial = r->serial;
         lease->decision.denied = 0;
@@ -285,6 +323,7 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
                                   r->preemptible && r->state == LOAN_HAS);
     apply_resize(lease);
     describe_tenant(lease);
+    apply_offer(lease);
     if (r->refused && r->refused == loan_status(loan)->wanted_us)
         lend_stays(lease->broker->lend, loan);
     loan->rests = r->rests;

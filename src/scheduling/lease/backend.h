@@ -32,6 +32,9 @@ struct lend_ops {
     void (*described)(struct lend *l, struct loan *loan); /* its `tenant` */
     void (*stays)(struct lend *l, struct loan *loan);
     void (*finish_preemption)(struct lend *l, struct loan *loan);
+    void (*offered)(struct lend *l, struct loan *loan); /* or withdrawn; see suspension.h */
+    void (*suspension_failed)(struct lend *l, struct loan *loan);
+    void (*forget_run)(struct lend *l, struct loan *loan);
 
     uint32_t (*place)(const struct lend *l, const struct loan *loan);
     enum sched_whose (*limited)(const struct lend *l, const struct loan *loan);
@@ -78,6 +81,7 @@ struct lend {
     void *listener_arg;
     /* The back end keeps these up to date. */
     struct lend_conf conf;
+    bool suspends;     /* see suspension_enabled() */
     uint32_t nopen;    /* loans that have a record */
     uint32_t ndevices; /* that the scheduler knows */
     uint64_t bad;      /* devices that are withheld */

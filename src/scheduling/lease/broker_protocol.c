@@ -52,6 +52,11 @@ static const struct field report_fields[] = {
     REPORT(restore_us, LEASE_HANDOVER_MAX_US),
     REPORT(allocated, LEASE_BYTES_MAX),
     REPORT(bytes, LEASE_BYTES_MAX),
+    REPORT(offered, 1),
+    REPORT(save_us, SCHED_SUSPENSION_MAX_US),
+    REPORT(restart_us, SCHED_SUSPENSION_MAX_US),
+    REPORT(declined, COUNTER_MAX),
+    REPORT(suspended, COUNTER_MAX),
     {0},
 };
 
@@ -75,6 +80,8 @@ static const struct field decision_fields[] = {
     DECISION(charge, SCHED_WHOLE),
     DECISION(share_limit, SCHED_WHOLE),
     DECISION(bytes_limit, ANY_BITS),
+    DECISION(least_share, SCHED_WHOLE),
+    DECISION(suspend, COUNTER_MAX),
     {0},
 };
 

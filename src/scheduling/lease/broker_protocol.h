@@ -40,6 +40,10 @@ struct lease_report {
     int64_t resizes;             /* changes with either of them */
     int64_t elastic, trimmable, costly, movable, handover_us, allocated, bytes; /* its tenant */
     int64_t restore_us;                                                         /* likewise */
+    /* Preemption through savepoints, if the inventory says `suspends`; see suspension.h. */
+    int64_t offered, save_us, restart_us;
+    int64_t declined;  /* the last `suspend` token that it answered with a failure */
+    int64_t suspended; /* while its run is `returning`, the serial of the request that it ended */
     int32_t pids[LEASE_PROCESSES_MAX]; /* processes with GPU memory; unused entries are 0 */
 };
 
@@ -57,6 +61,8 @@ struct lease_decision {
     int64_t revoked;        /* its GPU processes must be killed */
     int64_t resizes;        /* of the report that it answers */
     int64_t share, resizing, crowded, charge, share_limit, bytes_limit; /* see struct loan_status */
+    int64_t least_share;                                                /* likewise */
+    int64_t suspend; /* a token like `pause`; only after an offer */
 };
 
 json_t *lease_report_encode(const struct lease_report *report); /* new reference */

@@ -24,6 +24,7 @@ void lend_replace_backend(struct lend *l, const struct lend_ops *ops, void *back
     if (l->ops)
         l->ops->destroy(l);
     l->leaving = 0;
+    l->suspends = false;
     l->ops = ops;
     l->backend = backend;
 }

@@ -35,6 +35,7 @@ static struct loan_status *enter(struct loan *loan, enum loan_state state)
     free(STEAL(s->cores));
     s->ncores = 0;
     s->preempting = s->resizing = false;
+    s->suspending = s->suspension_failed = s->stepped_aside = false;
     s->state = state;
     return s;
 }
@@ -148,12 +149,36 @@ void loan_set_charge(struct loan *loan, uint32_t charge)
 
 void loan_begin_preemption(struct loan *loan)
 {
+    assert(!loan_status(loan)->suspending);
     status_of_grant(loan)->preempting = true;
 }
 
 void loan_end_preemption(struct loan *loan)
 {
     status_of_grant(loan)->preempting = false;
+}
+
+void loan_begin_suspension(struct loan *loan)
+{
+    struct loan_status *s = status_of_grant(loan);
+    assert(!s->preempting && !s->suspending);
+    s->suspending = true;
+    s->suspension_failed = false;
+}
+
+void loan_fail_suspension(struct loan *loan)
+{
+    struct loan_status *s = status_of_grant(loan);
+    assert(s->suspending);
+    s->suspending = false;
+    s->suspension_failed = true;
+    loan_forget_run(loan);
+}
+
+void loan_step_aside(struct loan *loan)
+{
+    struct loan_status *s = status_of_grant(loan);
+    s->stepped_aside = s->returning = true;
 }
 
 void loan_stay(struct loan *loan, int64_t pid)
@@ -203,6 +228,31 @@ void loan_set_limits(struct loan *loan, uint32_t share, uint64_t bytes)
 {
     loan->private_status.share_limit = share;
     loan->private_status.bytes_limit = bytes;
+}
+
+void loan_set_offer(struct loan *loan, const struct sched_suspension *offer)
+{
+    struct loan_status *s = &loan->private_status;
+    s->has_offer = offer != NULL;
+    if (!offer)
+        return;
+    s->offer = *offer;
+    s->returning = false;
+}
+
+void loan_set_least_share(struct loan *loan, uint32_t share)
+{
+    struct loan_status *s = &loan->private_status;
+    s->least_share = share;
+    /* The grant may exceed the request. The owner gives back only what it believes it reserves. */
+    if (s->state == LOAN_HAS && loan->share && loan->share < share && share <= s->share)
+        loan->share = share;
+}
+
+void loan_forget_run(struct loan *loan)
+{
+    struct loan_status *s = &loan->private_status;
+    s->stepped_aside = s->returning = false;
 }
 
 void loan_vacate(struct loan *loan)

@@ -18,6 +18,7 @@
 #include "device/meter.h"
 #include "sched/need.h"
 #include "sched/sharing.h"
+#include "sched/suspension.h"
 
 enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
 
@@ -43,6 +44,14 @@ struct loan_status {
     int64_t pid;             /* see lend_runs() */
     bool again;              /* its processes already occupied some of `devices` */
     bool preempting; /* to be paused once its GPU memory is released; comes with LOAN_WANTED */
+    /* see suspension.h */
+    bool has_offer;
+    struct sched_suspension offer; /* the latest, also after it was withdrawn */
+    bool suspending;               /* its run is to save and end; comes with LOAN_WANTED */
+    bool suspension_failed;        /* the last such request of this grant has failed */
+    bool stepped_aside;            /* from suspension_done() until the grant ends */
+    bool returning;       /* from suspension_done() until the next offer, or suspension_forget() */
+    uint32_t least_share; /* see sched_least_share() */
     /* its part of a shared device, in thousandths */
     uint32_t share;       /* of the memory */
     bool resizing;        /* residency_resize() has not been answered; if not, `share` is final */

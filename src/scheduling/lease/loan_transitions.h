@@ -23,6 +23,9 @@ void loan_set_share(struct loan *loan, uint32_t share, bool resizing);
 void loan_set_charge(struct loan *loan, uint32_t charge);
 void loan_begin_preemption(struct loan *loan);
 void loan_end_preemption(struct loan *loan);
+void loan_begin_suspension(struct loan *loan);
+void loan_fail_suspension(struct loan *loan);
+void loan_step_aside(struct loan *loan);
 /* Before loan_end(): the owner's processes remain on the devices. `pid` may be 0. */
 void loan_stay(struct loan *loan, int64_t pid);
 
@@ -33,6 +36,9 @@ void loan_set_resizing(struct loan *loan, bool resizing);
 void loan_shrink_idle(struct loan *loan, uint32_t share); /* a larger one is ignored */
 void loan_set_crowded(struct loan *loan, bool crowded);
 void loan_set_limits(struct loan *loan, uint32_t share, uint64_t bytes);
+void loan_set_offer(struct loan *loan, const struct sched_suspension *offer); /* NULL withdraws */
+void loan_set_least_share(struct loan *loan, uint32_t share);
+void loan_forget_run(struct loan *loan);
 void loan_vacate(struct loan *loan);
 void loan_demand_release(struct loan *loan, int64_t wanted_us); /* 0 withdraws the demand */
 void loan_refuse_release(struct loan *loan);

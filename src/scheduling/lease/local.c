@@ -185,6 +185,7 @@ static void start_use(struct local *local, struct loan *loan, int64_t now)
     start_metering(local, loan);
     sched_began(local->sched, now, local_record(loan)->cell);
     local_record(loan)->refused_until_us = 0;
+    loan_set_least_share(loan, sched_least_share(local->sched, local_record(loan)->owner));
     loan_set_limits(loan, sched_share_limit(local->sched, local_record(loan)->owner),
                     local_bytes_limit(local, loan));
     local_demand_releases_soon(local);
@@ -275,6 +276,11 @@ static void on_action(void *arg, const struct sched_action *a)
         local_post_event(local, loan, LOAN_PAUSED);
         return;
     }
+    if (a->act == SCHED_SUSPEND) {
+        loan_begin_suspension(loan);
+        local_notify(local, loan);
+        return;
+    }
     if (a->act == SCHED_CHARGED) {
         loan_set_charge(loan, sched_charged_share(local->sched, a->cell));
         return;
@@ -306,6 +312,14 @@ static int check_need(const struct lend *l, const struct sched_need *need, struc
     return sched_check(local->sched, need, e);
 }
 
+static void on_offered(struct lend *l, struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    sched_offer(local_backend(l)->sched, sys.mono_us(), local_record(loan)->owner,
+                s->has_offer ? &s->offer : NULL);
+    local_demand_releases_soon(local_backend(l));
+}
+
 static void open_record(struct local *local, struct loan *loan, int64_t now)
 {
     if (loan->record)
@@ -319,6 +333,8 @@ static void open_record(struct local *local, struct loan *loan, int64_t now)
     list_init(&record->idle_link);
     loan->record = record;
     local->lend->nopen++;
+    if (loan_status(loan)->has_offer)
+        sched_offer(local->sched, now, record->owner, &loan_status(loan)->offer);
 }
 
 /* Returns the scheduler's number of the kernel. Must be followed by finish_submission(). */
@@ -428,6 +444,8 @@ static void end_request(struct lend *l, struct loan *loan, bool stays, int64_t p
     l->changes++;
     clear_event(loan);
     local->loans[record->cell] = NULL;
+    if (loan_status(loan)->stepped_aside)
+        sched_suspended(local->sched, sys.mono_us(), record->cell);
     if (stays) {
         sched_stays(local->sched, record->cell);
         list_remove(&record->idle_link);
@@ -506,6 +524,18 @@ static void finish_preemption(struct lend *l, struct loan *loan)
         sched_pause_failed(local_backend(l)->sched, sys.mono_us(), local_record(loan)->cell);
     else
         local_post_event(local_backend(l), loan, LOAN_PAUSED);
+}
+
+static void on_suspension_failed(struct lend *l, struct loan *loan)
+{
+    sched_suspend_failed(local_backend(l)->sched, sys.mono_us(), local_record(loan)->cell);
+    local_demand_releases_soon(local_backend(l));
+}
+
+static void forget_run(struct lend *l, struct loan *loan)
+{
+    sched_forget_run(local_backend(l)->sched, sys.mono_us(), local_record(loan)->owner);
+    local_demand_releases_soon(local_backend(l));
 }
 
 static void look(struct lend *l)
@@ -604,6 +634,7 @@ static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
     return a->policy == b->policy && a->simulated == b->simulated && a->long_us == b->long_us &&
            a->half_life_us == b->half_life_us && a->gpus == b->gpus &&
            a->quantum_us == b->quantum_us && a->exclusive == b->exclusive &&
+           a->savepoints == b->savepoints && a->loss_percent == b->loss_percent &&
            is_same_limit(&a->limit, &b->limit) && !strcmp(a->groups, b->groups) &&
            !strcmp(a->ignore, b->ignore ? b->ignore : "");
 }
@@ -629,6 +660,9 @@ static void start_scheduler(struct local *local)
     struct sched_conf sched = sched_machine(l->conf.policy, l->conf.long_us);
     sched.half_life_us = l->conf.half_life_us;
     sched.quantum_us = l->conf.quantum_us;
+    sched.savepoints = (uint8_t)l->conf.savepoints;
+    sched.loss_percent = l->conf.loss_percent;
+    l->suspends = sched_may_suspend(&sched);
     sched.limit = l->conf.limit;
     sched.limit.begin_us = sys.mono_us() - sys.wall_us() + MONDAY_US;
     groups_begin(local->groups, sched.limit.begin_us);
@@ -727,6 +761,9 @@ static const struct lend_ops local_ops = {.reconfigure = reconfigure,
                                           .described = on_described,
                                           .stays = on_described,
                                           .finish_preemption = finish_preemption,
+                                          .offered = on_offered,
+                                          .suspension_failed = on_suspension_failed,
+                                          .forget_run = forget_run,
                                           .place = place,
                                           .limited = limited,
                                           .contended = local_contended,

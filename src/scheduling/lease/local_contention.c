@@ -128,6 +128,7 @@ static int64_t pass_demand_on(struct local *local, struct loan *loan, int64_t no
     bool crowded = demand != SCHED_DEMAND_NONE;
     if (crowded != s->crowded || bytes_limit != s->bytes_limit)
         local_notify(local, loan);
+    loan_set_least_share(loan, sched_least_share(local->sched, record->owner));
     loan_set_crowded(loan, crowded);
     loan_set_limits(loan, share_limit, bytes_limit);
     if (demand != SCHED_DEMAND_RELEASE || (s->state == LOAN_HAS && s->devices)) {

@@ -15,6 +15,7 @@ lease_lib = static_library('lease',
   'remote.c',
   'remote_loan.c',
   'residency.c',
+  'suspension.c',
   'timeline.c',
   dependencies: lease_deps)
 lease = declare_dependency(link_with: lease_lib, dependencies: lease_deps)

@@ -119,6 +119,7 @@ static int accept_inventory(struct remote *r, json_t *inventory, struct err *e)
     l->conf.gpus = json_get_bool(inventory, "gpus", 0);
     l->conf.simulated = (uint32_t)json_get_bool(inventory, "simulated", 0);
     l->conf.exclusive = !json_get_bool(inventory, "shared", 0);
+    l->suspends = json_get_bool(inventory, "suspends", 0);
     l->conf.hold_us = json_get_int(inventory, "hold_us", 0);
     r->inaccessible = find_inaccessible(r);
     size.devices -= (uint32_t)__builtin_popcountll(r->inaccessible);
@@ -506,6 +507,9 @@ static const struct lend_ops remote_ops = {.reconfigure = reconfigure,
                                            .runs = remote_loan_changed,
                                            .left = remote_loan_changed,
                                            .finish_preemption = remote_loan_finish_preemption,
+                                           .offered = remote_loan_changed,
+                                           .suspension_failed = remote_loan_suspension_failed,
+                                           .forget_run = remote_loan_changed,
                                            .place = remote_loan_place,
                                            .limited = remote_loan_limited,
                                            .contended = remote_loan_contended,

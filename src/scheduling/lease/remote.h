@@ -38,10 +38,11 @@ struct remote_loan {
     struct lease_decision decision; /* all zero while disconnected */
     json_t *message;                /* that carried the decision */
     int64_t granted_serial;
-    int64_t pausing;  /* the token of the pause in progress */
-    int64_t ended_us; /* monotonic */
-    bool leaving;     /* its processes see a GPU that is returning to the pool */
-    bool revoked;     /* LOAN_REVOKED was delivered */
+    int64_t pausing;    /* the token of the pause in progress */
+    int64_t suspending; /* likewise, of the suspension */
+    int64_t ended_us;   /* monotonic */
+    bool leaving;       /* its processes see a GPU that is returning to the pool */
+    bool revoked;       /* LOAN_REVOKED was delivered */
 };
 
 /* remote.c */
@@ -61,6 +62,7 @@ void remote_loan_described(struct lend *l, struct loan *loan);
 void remote_loan_resize(struct lend *l, struct loan *loan);
 void remote_loan_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
 void remote_loan_finish_preemption(struct lend *l, struct loan *loan);
+void remote_loan_suspension_failed(struct lend *l, struct loan *loan);
 uint32_t remote_loan_place(const struct lend *l, const struct loan *loan);
 enum sched_whose remote_loan_limited(const struct lend *l, const struct loan *loan);
 bool remote_loan_contended(const struct lend *l, const struct loan *loan);

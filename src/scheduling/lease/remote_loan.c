@@ -28,6 +28,17 @@ static struct remote_loan *open_record(struct remote *r, struct loan *loan)
     return m;
 }
 
+static void describe_suspension(const struct loan_status *s, struct lease_report *report)
+{
+    report->offered = s->has_offer;
+    report->save_us = s->offer.save_us;
+    report->restart_us = s->offer.restart_us;
+    if (!s->returning)
+        report->suspended = 0;
+    if (s->suspending) /* a restarted broker does not know that, and must not ask for a pause */
+        report->preemptible = false;
+}
+
 static void send_report(struct remote_loan *m)
 {
     const struct loan *loan = m->loan;
@@ -44,6 +55,7 @@ static void send_report(struct remote_loan *m)
     report.movable = (int64_t)loan->tenant.traits.movable;
     report.restore_us = loan->tenant.restore_us;
     report.handover_us = loan->tenant.traits.handover_us;
+    describe_suspension(loan_status(loan), &report);
     report.blocked = loan->blocked != NULL;
     report.refused = loan_status(loan)->refuses ? loan_status(loan)->wanted_us : 0;
     if (loan_idle_devices(loan) && !report.pids[0])
@@ -94,6 +106,8 @@ struct loan_usage remote_loan_again(struct lend *l, struct loan *loan)
 void remote_loan_end(struct lend *l, struct loan *loan, bool stays, int64_t pid)
 {
     struct remote_loan *m = record_of(loan);
+    if (loan_status(loan)->stepped_aside)
+        m->report.suspended = m->report.serial;
     if (stays) {
         loan_stay(loan, pid);
         loan_set_unconfirmed(loan, m->decision.contended);
@@ -177,6 +191,12 @@ void remote_loan_finish_preemption(struct lend *l, struct loan *loan)
     answer_pause(record_of(loan), !loan_status(loan)->resident);
 }
 
+void remote_loan_suspension_failed(struct lend *l, struct loan *loan)
+{
+    record_of(loan)->report.declined = record_of(loan)->suspending;
+    remote_wake(remote_backend(l));
+}
+
 /* ---- decisions ---- */
 
 /* Any callback may end or replace the request, which makes the decision obsolete. */
@@ -193,6 +213,7 @@ static bool apply_share(struct remote_loan *m)
     const struct loan_status *s = loan_status(loan);
     bool answered = d->resizes == m->report.resizes, was_resizing = s->resizing;
     bool changed = s->crowded != d->crowded || s->bytes_limit != (uint64_t)d->bytes_limit;
+    loan_set_least_share(loan, (uint32_t)d->least_share);
     loan_set_crowded(loan, d->crowded);
     loan_set_limits(loan, (uint32_t)d->share_limit, (uint64_t)d->bytes_limit);
     if (s->state == LOAN_HAS && d->granted && d->charge && d->charge != s->charge)
@@ -249,12 +270,36 @@ static void apply_pause(struct remote_loan *m)
     m->pausing = m->decision.pause;
     if (loan_status(loan)->preempting)
         return;
-    if (loan_status(loan)->resident && loan_devices(loan)) {
+    if (loan_status(loan)->suspending) {
+        /* The broker has restarted, or given up on the suspension. It revokes a GPU whose pause is
+         * not answered. A pause of cores can wait, and would only be repeated if it were refused.
+         */
+        if (lend_gpus(m->remote->lend) && loan_devices(loan))
+            answer_pause(m, false);
+    } else if (loan_status(loan)->resident && loan_devices(loan)) {
         loan_begin_preemption(loan);
         loan->tell(loan->arg, LOAN_WANTED);
     } else {
         answer_pause(m, true);
     }
+}
+
+/* A suspension in progress also answers the request of a broker that has restarted meanwhile. */
+static void apply_suspension(struct remote_loan *m)
+{
+    struct loan *loan = m->loan;
+    const struct loan_status *s = loan_status(loan);
+    if (s->state != LOAN_HAS || !m->decision.suspend || m->decision.suspend == m->report.declined)
+        return;
+    m->suspending = m->decision.suspend;
+    if (s->suspending || s->stepped_aside)
+        return;
+    if (!s->has_offer || s->preempting) {
+        m->report.declined = m->suspending;
+        return;
+    }
+    loan_begin_suspension(loan);
+    loan->tell(loan->arg, LOAN_WANTED);
 }
 
 static void apply_release(struct remote_loan *m)
@@ -279,6 +324,8 @@ void remote_loan_sync(struct remote_loan *m)
         apply_answer(m);
     if (is_current(m))
         apply_pause(m);
+    if (is_current(m))
+        apply_suspension(m);
     if (is_current(m) && apply_share(m))
         loan->tell(loan->arg, LOAN_WANTED);
     bool settled = is_current(m) || !m->remote->ready;

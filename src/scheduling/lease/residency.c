@@ -45,6 +45,10 @@ void residency_resize(struct lend *l, struct loan *loan, uint32_t share)
 {
     assert(loan_state(loan) == LOAN_HAS && loan->need.devices == 1);
     uint32_t granted = loan_status(loan)->share;
+    uint32_t least = MIN(granted, loan_status(loan)->least_share);
+    if (share < least && least == granted && !loan_status(loan)->resizing)
+        return; /* a restoring run keeps its former share */
+    share = MAX(share, least);
     loan->share = share;
     loan_set_share(loan, share < granted ? share : granted, true);
     l->ops->resize(l, loan);

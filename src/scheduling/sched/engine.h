@@ -63,6 +63,11 @@ static inline uint64_t bound_devices(const struct sched *s, const struct cell *c
     return s->conf.stays && c->state == CELL_PAUSED ? c->devices : kernel_of(s, c)->required;
 }
 
+static inline bool cell_is_leaving(const struct cell *c)
+{
+    return c->state == CELL_PAUSING || c->suspending;
+}
+
 /* sched.c */
 void engine_account(struct sched *s, int64_t now); /* before anything changes */
 void engine_tell(struct sched *s, enum sched_act act, enum sched_how how, uint32_t cell);
@@ -71,6 +76,8 @@ void engine_changed(struct sched *s, uint32_t node); /* after its free resources
 bool engine_place(struct sched *s, int64_t now, uint32_t cell);
 void engine_start(struct sched *s, uint32_t cell, uint32_t node, uint64_t devices);
 void engine_pause(struct sched *s, int64_t now, uint32_t cell);
+void engine_expect(struct sched *s, struct cell *c); /* counts its resources as coming free */
+void engine_cancel_preemption(struct sched *s, const struct cell *c); /* undoes that */
 void engine_fill(struct sched *s, int64_t now); /* starts whatever can start */
 
 /* queue.c */
@@ -97,7 +104,53 @@ void planner_end(struct sched *s);
 /* Whether `deadline` has passed. If not, the planner runs again at that time. */
 bool planner_reached(struct sched *s, int64_t now, int64_t deadline);
 void planner_demand_release(struct sched *s, struct kernel *k);
-int64_t planner_quantum(const struct sched *s, const struct cell *c);
+/* Returns the devices of the node that could serve the request. */
+uint64_t planner_candidates(const struct sched *s, const struct cell *c, const struct node *n);
+
+/* turns.c. Times may lie in the past, and are SCHED_EVER for "never". */
+enum method { METHOD_NONE, METHOD_PAUSE, METHOD_SUSPEND };
+bool turns_can_pause(const struct sched *s, const struct cell *c);
+/* Returns how the cell would be preempted. `needs_memory`: the request lacks host memory. */
+enum method turns_method(const struct sched *s, int64_t now, const struct cell *c,
+                         bool needs_memory);
+int64_t turns_cost(const struct sched *s, const struct cell *c, enum method method);
+/* Charges a hand-over to a run that has had `served` microseconds of service. */
+void turns_charge(const struct sched *s, struct run *run, int64_t served, int64_t loss_us);
+bool turns_apply(const struct sched *s, const struct cell *c); /* whether its turn ever ends */
+int64_t turns_length(const struct sched *s, int64_t now, const struct cell *c); /* a whole turn */
+/* Returns from when the running cell can be preempted, if a policy asks for that. */
+int64_t turns_available_at(const struct sched *s, int64_t now, const struct cell *c);
+/* Returns from when the running cell `c` must give way to the requester. */
+int64_t turns_yields_at(const struct sched *s, int64_t now, const struct cell *requester,
+                        const struct cell *c);
+
+/* suspension.c */
+/* A restart overlaps the wait for other cells, so a run is charged for all of its absence, up to
+ * this many times its offer. */
+#define SUSPENSION_CHARGE_FACTOR 2
+/* Pauses or suspends the running cell, as turns_method() says. */
+void suspension_preempt(struct sched *s, int64_t now, struct cell *c, bool needs_memory);
+void suspension_attach(struct sched *s, struct cell *c); /* a new cell inherits an absent run */
+void suspension_detach(struct sched *s, int64_t now, const struct cell *c); /* before it ends */
+/* Ends the absence and charges it, if the cell runs and its kernel has made an offer. */
+void suspension_settle(struct sched *s, int64_t now, struct cell *c);
+/* Returns whether the cell continues a suspended run, and still waits or restores. */
+bool suspension_is_returning(const struct sched *s, int64_t now, const struct cell *c);
+/* Returns the time until which new cells go before the returning one. */
+int64_t suspension_cutoff(const struct sched *s, const struct cell *c);
+
+/* yield.c: who gives way under a policy that distinguishes long cells from short ones */
+bool yield_long(const struct sched *s, const struct cell *c, int64_t now);
+/* Running cells of a node that would have to be paused for `need`, the fewest, into `ret`. Returns
+ * their count, or -1 when that is not enough. */
+int yield_plan(struct sched *s, const struct node *n, const struct sched_need *need, int64_t now,
+               const struct cell *ret[SCHED_DEVICES]);
+/* The same for particular devices: the cells on them, or -1 if one of these cannot be paused. */
+int yield_devices(struct sched *s, const struct node *n, uint64_t devices, int64_t now,
+                  const struct cell *ret[SCHED_DEVICES]);
+/* What it costs to pause these: little when they are few, and will run for long anyway. */
+double yield_loss(const struct sched_conf *conf, const struct cell *const *cells, int n,
+                  int64_t now);
 
 /* headroom.c: after the requests of a pass, evicts tenants so that swapped-out ones can return */
 void headroom_keep(struct sched *s, int64_t now);
@@ -107,6 +160,7 @@ void headroom_keep(struct sched *s, int64_t now);
 /* Which tenants a plan may count on. Each level includes those before. */
 enum horizon {
     HORIZON_NOW,     /* those that can be evicted or paused now */
+    HORIZON_SHORT,   /* for a suspended run: the short cells that it has stepped aside for */
     HORIZON_SOON,    /* running cells that can be paused when their turn is over */
     HORIZON_FINITE,  /* running cells that cannot, but will finish */
     HORIZON_REFUSED, /* idle tenants that have refused to leave */
@@ -139,6 +193,5 @@ bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, 
 bool victims_is_spared(int64_t now, const struct kernel *k);
 /* and the expected cost for each thousandth that it frees, or 0 without a restore time. */
 double victims_price(int64_t now, const struct kernel *k);
-bool victims_can_pause(const struct sched *s, const struct cell *c);
 
 #endif

@@ -7,6 +7,7 @@
  */
 #include <assert.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "sched/engine.h"
@@ -23,6 +24,7 @@ struct ranked {
     enum urgency urgency;
     int64_t key;     /* within an urgency */
     size_t position; /* breaks ties */
+    bool is_due;     /* it continues a suspended run, and `key` is its cutoff, which has passed */
 };
 
 /* The devices of one node that a request is to get. */
@@ -37,12 +39,6 @@ bool planner_reached(struct sched *s, int64_t now, int64_t deadline)
     if (deadline > now && deadline < s->planner.replan_us)
         s->planner.replan_us = deadline;
     return deadline <= now;
-}
-
-int64_t planner_quantum(const struct sched *s, const struct cell *c)
-{
-    int64_t amortized = SCHED_QUANTUM_HANDOVERS * kernel_of(s, c)->tenant.handover_us;
-    return amortized > s->conf.quantum_us ? amortized : s->conf.quantum_us;
 }
 
 /* ---- what a request has and wants ---- */
@@ -85,7 +81,7 @@ static bool is_flexible(const struct sched *s, const struct cell *c)
     return c->need.devices == 1 && !scattered && (k->tenant.elastic || k->tenant.movable);
 }
 
-static uint64_t candidate_devices(const struct sched *s, const struct cell *c, const struct node *n)
+uint64_t planner_candidates(const struct sched *s, const struct cell *c, const struct node *n)
 {
     const struct kernel *k = kernel_of(s, c);
     uint64_t all = n->size.devices == SCHED_DEVICES ? ~0ULL : (1ULL << n->size.devices) - 1;
@@ -143,7 +139,7 @@ static bool start_flexible(struct sched *s, struct cell *c)
         const struct sched_size *free = c->node == i ? &n->rest : &n->available;
         if (c->need.cores > free->cores || c->need.memory > free->memory)
             continue;
-        for (uint64_t rest = candidate_devices(s, c, n); rest; rest &= rest - 1) {
+        for (uint64_t rest = planner_candidates(s, c, n); rest; rest &= rest - 1) {
             unsigned device = (unsigned)__builtin_ctzll(rest);
             if (must_move(s, c, n, device) ||
                 n->left[device] + own_share(s, c, n, device) < c->need.share)
@@ -190,7 +186,7 @@ static uint32_t missing_share(const struct sched *s, const struct cell *c, const
 static bool may_move(struct sched *s, int64_t now, const struct cell *c)
 {
     const struct sched_tenant *t = &kernel_of(s, c)->tenant;
-    bool can_leave = is_growing(c) ? c->state == CELL_RUNS && victims_can_pause(s, c)
+    bool can_leave = is_growing(c) ? c->state == CELL_RUNS && turns_can_pause(s, c)
                                    : t->eviction == SCHED_EVICTION_CHEAP;
     return can_leave && planner_reached(s, now, c->waiting_since + t->handover_us);
 }
@@ -224,7 +220,7 @@ static bool rate_option(struct sched *s, int64_t now, const struct cell *c, stru
     if (c->claim >> device & 1 && c->claim_node == n->number)
         option->cost /= 2; /* a plan in progress is changed only for a clearly better one */
     for (uint32_t i = 0; i < victims.count; i++)
-        if (victims.items[i].cell && victims.items[i].cell->state != CELL_PAUSING)
+        if (victims.items[i].cell && !cell_is_leaving(victims.items[i].cell))
             place_add(&option->freed, &victims.items[i].cell->need);
     return true;
 }
@@ -236,7 +232,7 @@ static struct plan plan_on_node(struct sched *s, int64_t now, const struct cell 
     struct option options[SCHED_DEVICES];
     uint64_t fixed = is_flexible(s, c) ? 0 : required_devices(s, c);
     uint32_t count = 0;
-    for (uint64_t rest = candidate_devices(s, c, n); rest; rest &= rest - 1) {
+    for (uint64_t rest = planner_candidates(s, c, n); rest; rest &= rest - 1) {
         struct option option = {.device = (unsigned)__builtin_ctzll(rest)};
         if (!rate_option(s, now, c, n, horizon, &option))
             continue;
@@ -293,8 +289,8 @@ static void take_victim(struct sched *s, int64_t now, struct node *n, const stru
     v->kernel->planned_pass = s->planner.pass;
     if (!v->cell)
         planner_demand_release(s, v->kernel);
-    else if (v->horizon == HORIZON_NOW && v->cell->state == CELL_RUNS)
-        engine_pause(s, now, v->cell->number);
+    else if (v->horizon == HORIZON_NOW && !cell_is_leaving(v->cell))
+        suspension_preempt(s, now, v->cell, false);
 }
 
 /* Memory that is coming free is promised first, so that the free part can serve others now. */
@@ -368,9 +364,9 @@ static void blame_refusals(struct sched *s, int64_t now, const struct cell *c, s
  */
 static void give_way(struct sched *s, int64_t now, struct cell *c)
 {
-    if (c->state != CELL_RUNS)
+    if (c->state != CELL_RUNS || c->suspending)
         return;
-    if (victims_can_pause(s, c)) {
+    if (turns_can_pause(s, c)) {
         engine_pause(s, now, c->number);
         return;
     }
@@ -387,7 +383,7 @@ static bool is_deadlocked(const struct sched *s, const struct cell *c)
     {
         const struct cell *other = container_of(it, struct cell, on_node);
         if (other != c && other->devices & c->devices && is_growing(other) &&
-            !victims_can_pause(s, other))
+            !turns_can_pause(s, other))
             stuck += other->need.share;
     }
     return stuck + c->wanted_share > SCHED_WHOLE;
@@ -397,8 +393,8 @@ static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
 {
     c->claim = 0;
     for (uint32_t i = 0; i < s->nodes.n; i++)
-        node_at(s, i)->crowded |= candidate_devices(s, c, node_at(s, i));
-    if (is_growing(c) && !victims_can_pause(s, c) && is_deadlocked(s, c)) {
+        node_at(s, i)->crowded |= planner_candidates(s, c, node_at(s, i));
+    if (is_growing(c) && !turns_can_pause(s, c) && is_deadlocked(s, c)) {
         give_way(s, now, c);
         return;
     }
@@ -413,7 +409,14 @@ static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
 
 static bool has_had_turn(const struct sched *s, const struct cell *c)
 {
-    return s->conf.quantum_us && !is_growing(c) && c->served >= s->conf.quantum_us;
+    if (!s->conf.quantum_us || is_growing(c))
+        return false;
+    return c->run.had_turn || c->served >= s->conf.quantum_us;
+}
+
+static bool awaits_return(const struct sched *s, int64_t now, const struct cell *c)
+{
+    return has_had_turn(s, c) && suspension_is_returning(s, now, c);
 }
 
 /* A starving request is promised the memory of running cells too, so that none overtakes it. */
@@ -425,8 +428,12 @@ static enum horizon starvation_horizon(struct sched *s, int64_t now, const struc
     if (!s->conf.quantum_us)
         return HORIZON_NOW;
     int64_t patience =
-        has_had_turn(s, c) ? STARVATION_QUANTA * planner_quantum(s, c) : s->conf.quantum_us;
-    return planner_reached(s, now, c->waiting_since + patience) ? HORIZON_SOON : HORIZON_NOW;
+        has_had_turn(s, c) ? STARVATION_QUANTA * turns_length(s, now, c) : s->conf.quantum_us;
+    if (planner_reached(s, now, c->waiting_since + patience))
+        return HORIZON_SOON;
+    if (awaits_return(s, now, c) && planner_reached(s, now, suspension_cutoff(s, c)))
+        return HORIZON_SHORT;
+    return HORIZON_NOW;
 }
 
 static struct ranked rank_request(struct sched *s, int64_t now, struct cell *c, size_t position)
@@ -434,10 +441,18 @@ static struct ranked rank_request(struct sched *s, int64_t now, struct cell *c, 
     struct ranked r = {.cell = c, .urgency = URGENCY_NEW, .position = position};
     if (!c->need.devices)
         return r;
-    if (c->claim) {
+    enum horizon horizon = starvation_horizon(s, now, c);
+    if (c->suspending) { /* it needs memory to reach the savepoint that others wait for */
+        r.urgency = URGENCY_CLAIMED;
+        r.key = INT64_MIN;
+    } else if (horizon == HORIZON_SHORT) {
+        r.urgency = URGENCY_STARVING;
+        r.key = suspension_cutoff(s, c);
+        r.is_due = true;
+    } else if (c->claim && !awaits_return(s, now, c)) {
         r.urgency = URGENCY_CLAIMED;
         r.key = c->waiting_since;
-    } else if (starvation_horizon(s, now, c) != HORIZON_NOW) {
+    } else if (horizon != HORIZON_NOW) {
         r.urgency = URGENCY_STARVING;
         r.key = c->waiting_since;
     } else if (is_growing(c)) {
@@ -459,7 +474,37 @@ static int compare_ranked(const void *left, const void *right)
         return a->urgency < b->urgency ? -1 : 1;
     if (a->key != b->key)
         return a->key < b->key ? -1 : 1;
+    if (a->is_due != b->is_due)
+        return b->is_due ? -1 : 1;
+    if (a->is_due && a->cell->waiting_since != b->cell->waiting_since)
+        return a->cell->waiting_since < b->cell->waiting_since ? -1 : 1;
     return a->position < b->position ? -1 : 1;
+}
+
+/* Puts the cells that arrived before a due run's cutoff ahead of it, so that one hand-over serves
+ * all of them. So it does with cells that must grow, because the run waits for their end. */
+static void admit_before_due_runs(struct ranked *order, size_t count)
+{
+    int64_t earliest = SCHED_EVER, latest = INT64_MIN;
+    for (size_t i = 0; i < count; i++)
+        if (order[i].is_due) {
+            earliest = MIN(earliest, order[i].key);
+            latest = MAX(latest, order[i].key);
+        }
+    for (size_t i = 0; i < count && earliest != SCHED_EVER; i++) {
+        struct ranked *r = &order[i];
+        if (r->urgency == URGENCY_CLAIMED || r->is_due)
+            continue;
+        if (r->urgency == URGENCY_PAUSED && r->cell->state == CELL_WAITS)
+            continue; /* a suspended run that is not due yet */
+        if (is_growing(r->cell)) {
+            r->urgency = URGENCY_STARVING;
+            r->key = MIN(r->cell->submitted, earliest);
+        } else if (r->cell->waiting_since <= latest) {
+            r->urgency = URGENCY_STARVING;
+            r->key = r->cell->waiting_since;
+        }
+    }
 }
 
 static size_t order_requests(struct sched *s, int64_t now)
@@ -477,6 +522,7 @@ static size_t order_requests(struct sched *s, int64_t now)
     }
     for (uint32_t i = 0; i < s->nwaiting; i++, count++)
         p->order[count] = rank_request(s, now, cell_at(s, s->waiting[i]), count);
+    admit_before_due_runs(p->order, count);
     if (count > 1)
         qsort(p->order, count, sizeof *p->order, compare_ranked);
     return count;
@@ -510,6 +556,8 @@ static bool serve(struct sched *s, int64_t now, struct cell *c, bool may_plan)
     s->planner.has_marks = true;
     enum horizon furthest = starvation_horizon(s, now, c);
     for (enum horizon horizon = HORIZON_NOW; horizon <= furthest; horizon++) {
+        if (horizon == HORIZON_SHORT && !awaits_return(s, now, c))
+            continue;
         struct plan plan = find_plan(s, now, c, horizon);
         if (plan.node) {
             carry_out(s, now, c, plan, horizon);
@@ -528,7 +576,6 @@ void planner_begin(struct sched *s, int64_t now)
         node_at(s, i)->crowded = 0;
     p->has_marks = false;
     p->pass++;
-    p->replan_us = SCHED_EVER;
     size_t count = order_requests(s, now);
     for (size_t i = 0; i < count; i++) {
         struct cell *c = p->order[i].cell;

@@ -5,10 +5,34 @@
 
 #include "base/list.h"
 #include "sched/sharing.h"
+#include "sched/suspension.h"
 
 #define REPLICAS_MAX 8
 
 enum cell_state { CELL_FREE, CELL_WAITS, CELL_STARTS, CELL_RUNS, CELL_PAUSING, CELL_PAUSED };
+
+/* What preemption has done to a run so far. It outlasts a suspension. */
+struct run {
+    int64_t paid_at;   /* the service that pays for its hand-overs; any beyond that is credit */
+    int64_t away_us;   /* how long the last hand-over kept it from running */
+    int64_t retry_at;  /* it is not told to suspend before this time */
+    uint32_t failures; /* of suspensions, in a row */
+    bool had_turn;     /* it has been preempted as a long cell */
+};
+
+/* A run between its suspension and its next offer. */
+struct absence {
+    bool active;
+    int64_t began;      /* when it was told to suspend */
+    int64_t productive; /* its service until then */
+    int64_t expires_at; /* the service at which it no longer counts as restoring */
+    /* what it had */
+    uint32_t node, share;
+    uint64_t devices;
+    /* what the kernel's next cell inherits */
+    struct run run;
+    int64_t served, submitted;
+};
 
 struct cell {
     struct list on_node; /* those that have devices there */
@@ -35,6 +59,11 @@ struct cell {
     int64_t turn_began;    /* when it was last given devices */
     uint64_t claim;        /* devices of `claim_node` that are being cleared for it */
     uint32_t claim_node;
+    /* preemption */
+    struct run run;
+    bool suspending;            /* it has been told to suspend, and is still in CELL_RUNS */
+    int64_t preempted_at;       /* when it was last told to pause or suspend */
+    struct sched_need expected; /* its part of the node's `coming` while it leaves */
 };
 
 struct kernel {
@@ -57,6 +86,11 @@ struct kernel {
     uint64_t planned_pass; /* the last one that made it a victim or promised it memory */
     int64_t restore_us;    /* see sched_set_restore_time() */
     bool swapped;          /* it has given up `left_share`, and has not been back */
+    /* see suspension.h */
+    struct cell *cell; /* NULL: it has none */
+    bool has_offer;
+    struct sched_suspension offer; /* the latest, also after it was withdrawn */
+    struct absence absence;
 };
 
 struct node {
@@ -84,6 +118,7 @@ struct node {
     uint16_t promised[SCHED_DEVICES], surplus[SCHED_DEVICES];
     uint64_t avoided;                   /* see sched_avoid() */
     int64_t short_since[SCHED_DEVICES]; /* it has lacked headroom since then; 0: it does not */
+    int64_t cutoff[SCHED_DEVICES];      /* cells that arrive until then go before suspended runs */
 };
 
 enum policy_param { PARAM_NONE, PARAM_HOLD, PARAM_THRESHOLD, PARAM_REPLICAS, PARAM_HALF_LIFE };
@@ -159,19 +194,5 @@ void place_reveal(struct node *n, uint64_t devices, const uint16_t concealed[SCH
 /* Takes devices, those in `prefer` first. */
 uint64_t place_take(struct node *n, const struct sched_need *need, uint64_t prefer);
 void place_give(struct node *n, const struct sched_need *need, uint64_t devices);
-
-/* ---- yield.c: who gives way ---- */
-
-bool yield_long(const struct sched_conf *conf, const struct cell *c, int64_t now);
-/* Running cells of a node that would have to be paused for `need`, the fewest, into `ret`. Returns
- * their count, or -1 when that is not enough. */
-int yield_plan(const struct sched_conf *conf, const struct node *n, const struct sched_need *need,
-               int64_t now, const struct cell *ret[SCHED_DEVICES]);
-/* The same for particular devices: the cells on them, or -1 if one of these cannot be paused. */
-int yield_devices(const struct sched_conf *conf, const struct node *n, uint64_t devices,
-                  int64_t now, const struct cell *ret[SCHED_DEVICES]);
-/* What it costs to pause these: little when they are few, and will run for long anyway. */
-double yield_loss(const struct sched_conf *conf, const struct cell *const *cells, int n,
-                  int64_t now);
 
 #endif

@@ -1,5 +1,6 @@
 /* The accounts of shared devices: idle tenants, shares that change, and the split of time. */
 #include <assert.h>
+#include <sys/param.h>
 
 #include "sched/engine.h"
 #include "sched/sharing.h"
@@ -186,6 +187,7 @@ void sched_resize(struct sched *s, int64_t now, uint32_t cell, uint32_t share)
     assert(planner_enabled(s) && c->need.devices == 1 && share >= 1 && share <= SCHED_WHOLE);
     assert(c->state == CELL_STARTS || c->state == CELL_RUNS || c->state == CELL_PAUSING);
     engine_account(s, now);
+    share = MAX(share, MIN(c->need.share, sched_least_share(s, c->kernel)));
     if (share > c->need.share && share > sched_share_limit(s, c->kernel)) {
         residents_stop_growing(c);
         engine_tell(s, SCHED_REFUSED, SCHED_WARM, cell);

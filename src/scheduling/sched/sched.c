@@ -2,6 +2,7 @@
 
 #include <math.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "sched/engine.h"
@@ -138,6 +139,8 @@ void engine_start(struct sched *s, uint32_t cell, uint32_t node, uint64_t device
     enum sched_how how = how_there(s, k, node, c->devices);
     c->state = CELL_STARTS;
     c->turn_began = s->last;
+    if (again)
+        c->run.away_us = s->last - c->preempted_at;
     c->claim = 0;
     list_append(&n->cells, &c->on_node);
     s->held += thousandths(&c->need);
@@ -167,27 +170,33 @@ static void let_go(struct sched *s, struct kernel *k)
     release(s, k, k->node, &k->holds, k->devices);
 }
 
-/* What is certain to be free once the cell has paused: a share frees no whole device. */
-static struct sched_need freed_by(const struct cell *c)
+void engine_expect(struct sched *s, struct cell *c)
 {
-    struct sched_need need = c->need;
-    need.devices -= place_part(&need);
-    return need;
+    c->expected = c->need;
+    c->expected.devices -= place_part(&c->need); /* a share frees no whole device */
+    place_add(&node_at(s, c->node)->coming, &c->expected);
+    engine_changed(s, c->node);
 }
 
 static void expect_no_more(struct sched *s, const struct cell *c)
 {
-    struct sched_need freed = freed_by(c);
-    place_subtract(&node_at(s, c->node)->coming, &freed);
+    place_subtract(&node_at(s, c->node)->coming, &c->expected);
+}
+
+void engine_cancel_preemption(struct sched *s, const struct cell *c)
+{
+    expect_no_more(s, c);
+    engine_changed(s, c->node);
+    for (uint32_t i = 0; i < s->nwaiting; i++) /* they may have counted on its devices */
+        keep_no_more(s, cell_at(s, s->waiting[i]));
 }
 
 void engine_pause(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
-    struct sched_need freed = freed_by(c);
-    place_add(&node_at(s, c->node)->coming, &freed);
+    engine_expect(s, c);
     list_remove(&c->growing);
-    engine_changed(s, c->node);
+    c->preempted_at = now;
     s->used -= thousandths(&c->need) - c->idle;
     c->served += now - c->since;
     c->state = CELL_PAUSING;
@@ -290,7 +299,7 @@ static uint32_t make_room(struct sched *s, int64_t now, const struct sched_need 
     int count = 0;
     double least = 0;
     for (uint32_t i = 0; i < s->nodes.n; i++) {
-        int n = yield_plan(&s->conf, node_at(s, i), need, now, plan);
+        int n = yield_plan(s, node_at(s, i), need, now, plan);
         double loss = yield_loss(&s->conf, plan, n, now);
         if (n < more || (node != SCHED_NONE && loss >= least))
             continue;
@@ -299,8 +308,9 @@ static uint32_t make_room(struct sched *s, int64_t now, const struct sched_need 
         least = loss;
         memcpy(best, plan, (size_t)n * sizeof *best);
     }
+    bool needs_memory = count && need->memory > place_promised(node_at(s, node)).memory;
     for (int i = 0; i < count; i++)
-        engine_pause(s, now, best[i]->number);
+        suspension_preempt(s, now, cell_at(s, best[i]->number), needs_memory);
     return node;
 }
 
@@ -355,14 +365,14 @@ static bool is_left_to_planner(const struct sched *s, const struct cell *c)
 static bool place_free(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
-    bool is_long = yield_long(&s->conf, c, now);
+    bool is_long = yield_long(s, c, now);
     bool may_pause = !is_long && !is_left_to_planner(s, c);
     uint64_t devices = bound_devices(s, c);
     const struct node *home = devices ? node_at(s, kernel_of(s, c)->node) : NULL;
     if (home && !place_has_share(home, devices, c->need.share)) {
         const struct cell *plan[SCHED_DEVICES];
-        for (int n = may_pause ? yield_devices(&s->conf, home, devices, now, plan) : 0; n > 0; n--)
-            engine_pause(s, now, plan[n - 1]->number);
+        for (int n = may_pause ? yield_devices(s, home, devices, now, plan) : 0; n > 0; n--)
+            suspension_preempt(s, now, cell_at(s, plan[n - 1]->number), false);
         return false;
     }
     if (c->node != SCHED_NONE) {
@@ -455,6 +465,7 @@ static void fill_from(struct sched *s, int64_t now, uint32_t first)
 {
     struct sched_need failed = {UINT32_MAX, UINT32_MAX, UINT32_MAX, UINT32_MAX};
     struct sched_need hopeless = failed; /* no node can be kept for it */
+    s->planner.replan_us = SCHED_EVER;
     if (planner_enabled(s))
         planner_begin(s, now);
     uint32_t left = first;
@@ -764,6 +775,7 @@ int64_t sched_submit(struct sched *s, int64_t now, uint32_t kernel, const struct
                        .state = CELL_WAITS};
     list_init(&c->on_node);
     list_init(&c->growing);
+    suspension_attach(s, c);
     struct kernel *k = kernel_of(s, c);
     if (k->holding && at_least(&k->holds, need)) {
         take_held(s, k, c);
@@ -798,6 +810,7 @@ int64_t sched_adopt(struct sched *s, int64_t now, uint32_t kernel, const struct 
                                         .submitted = now,
                                         .state = CELL_WAITS};
     list_init(&cell_at(s, number)->growing);
+    kernel_of(s, cell_at(s, number))->cell = cell_at(s, number);
     engine_start(s, number, node, devices);
     return number;
 }
@@ -809,13 +822,14 @@ void sched_began(struct sched *s, int64_t now, uint32_t cell)
     c->state = CELL_RUNS;
     c->since = now;
     s->used += thousandths(&c->need) - c->idle;
+    suspension_settle(s, now, c);
     if (s->planner.has_marks) /* its turn can now be timed */
         s->planner.replan_us = now;
 }
 
 static void leave_node(struct sched *s, struct cell *c)
 {
-    if (c->state == CELL_PAUSING)
+    if (cell_is_leaving(c))
         expect_no_more(s, c); /* release() follows */
     list_remove(&c->on_node);
     list_remove(&c->growing);
@@ -828,6 +842,8 @@ void sched_paused(struct sched *s, int64_t now, uint32_t cell)
     engine_account(s, now);
     leave_node(s, c);
     release(s, kernel_of(s, c), c->node, &c->need, c->devices);
+    turns_charge(s, &c->run, c->served, turns_cost(s, c, METHOD_PAUSE));
+    c->run.had_turn |= MAX(c->served, c->preempted_at - c->turn_began) >= s->conf.quantum_us;
     c->state = CELL_PAUSED;
     c->node = SCHED_NONE;
     c->waiting_since = now;
@@ -841,12 +857,9 @@ void sched_paused(struct sched *s, int64_t now, uint32_t cell)
 void sched_pause_failed(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
-    expect_no_more(s, c);
-    engine_changed(s, c->node);
+    engine_cancel_preemption(s, c);
     c->preemptible = false;
     sched_began(s, now, cell);
-    for (uint32_t i = 0; i < s->nwaiting; i++) /* they may have counted on its devices */
-        keep_no_more(s, cell_at(s, s->waiting[i]));
     if (c->wanted_share)
         sched_resize(s, now, cell, c->wanted_share);
     else
@@ -898,6 +911,7 @@ void sched_ended(struct sched *s, int64_t now, uint32_t cell)
     struct cell *c = cell_at(s, cell);
     engine_account(s, now);
     s->cells.gone[s->cells.ngone++] = cell;
+    suspension_detach(s, now, c);
     if (c->state == CELL_WAITS || c->state == CELL_PAUSED) {
         queue_remove(s, cell);
         keep_no_more(s, c);
@@ -960,7 +974,7 @@ void sched_reconsider(struct sched *s, int64_t now)
 bool sched_preempt(struct sched *s, int64_t now, uint32_t cell)
 {
     const struct cell *c = cell_at(s, cell);
-    if (c->state != CELL_RUNS || (s->conf.memory_stays && c->need.devices && !c->preemptible))
+    if (c->state != CELL_RUNS || !turns_can_pause(s, c))
         return false;
     engine_account(s, now);
     engine_pause(s, now, cell);

@@ -53,7 +53,8 @@ enum sched_act {
     SCHED_EVICT,   /* the idle kernel must leave its devices; then sched_left() */
     SCHED_RESIZED, /* the cell has its new share */
     SCHED_REFUSED, /* it keeps the old one: a limit forbids more, or waiting would deadlock */
-    SCHED_CHARGED  /* sched_charged_share() has changed */
+    SCHED_CHARGED, /* sched_charged_share() has changed */
+    SCHED_SUSPEND  /* only after sched_offer(): save and end the cell; see suspension.h */
 };
 
 enum sched_how {
@@ -92,6 +93,15 @@ struct sched_use {
     double device_us;                /* device-microseconds in the period of its limit */
 };
 
+/* When a victim that has made an offer (suspension.h) is suspended. */
+enum sched_savepoints {
+    SCHED_SAVEPOINTS_AUTO,   /* if a pause would not serve, or would cost more */
+    SCHED_SAVEPOINTS_ALWAYS, /* in preference to a pause */
+    SCHED_SAVEPOINTS_OFF
+};
+
+#define SCHED_LOSS_PERCENT 10
+
 struct sched_conf { /* see sched_defaults() */
     const struct sched_policy *policy;
     const struct sched_placement *placement; /* NULL: pack */
@@ -105,8 +115,10 @@ struct sched_conf { /* see sched_defaults() */
     bool stays; /* las: a paused cell keeps its process, so it goes on with the same devices */
     bool memory_stays; /* a cell with devices is paused only after sched_set_preemptible() */
     bool withholds_on_release; /* sched_withhold() also applies to devices that become free later */
-    /* Preemption, with any policy: a cell that has had devices for this long, or for ten of its
-     * hand-overs, is paused for a waiting cell that has had less service. 0: never. */
+    uint8_t savepoints;        /* enum sched_savepoints */
+    uint8_t loss_percent;      /* of a run's time that hand-overs may take; 0: SCHED_LOSS_PERCENT */
+    /* Preemption, with any policy: a cell that has had devices for this long, and can afford a
+     * hand-over, gives way to a waiting cell that has had less service. 0: never. */
     int64_t quantum_us;
 };
 

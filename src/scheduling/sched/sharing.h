@@ -6,7 +6,8 @@
  *
  * 1. It marks the device as crowded, so that its tenants free cached blocks and shrink.
  * 2. It evicts idle tenants, cheap and long idle ones first (SCHED_EVICT, then sched_left()).
- * 3. It pauses running cells that the policy allows it to (SCHED_PAUSE, then sched_paused()).
+ * 3. It pauses running cells that the policy allows it to (SCHED_PAUSE, then sched_paused()),
+ *    or suspends them (suspension.h).
  *
  * This needs conf.memory_stays or conf.quantum_us. The shares on a device never exceed SCHED_WHOLE.
  */
@@ -16,7 +17,7 @@
 #include "sched/sched.h"
 
 #define SCHED_QUANTUM_US (30 * SCHED_SECOND) /* the usual conf.quantum_us */
-#define SCHED_QUANTUM_HANDOVERS 10           /* a turn lasts at least this many hand-overs */
+#define SCHED_QUANTUM_HANDOVERS 10           /* in a whole turn, at SCHED_LOSS_PERCENT */
 #define SCHED_TRIM_US (2 * SCHED_SECOND)     /* a request waits this long for tenants to shrink */
 
 enum sched_eviction {

@@ -1,17 +1,19 @@
 /* Chooses the tenants that must leave a device so that a request fits. */
 #include <assert.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "sched/engine.h"
 #include "sched/sharing.h"
 
-#define CATCH_UP_QUANTA 2 /* a cell that has waited this long preempts regardless of service */
 /* Users notice a hand-over that takes longer than this, so such a tenant is spared until it has
  * been idle for many of them. */
 #define NOTICEABLE_US (SCHED_SECOND / 2)
 #define SPARED_HANDOVERS 100
 #define PROMPT_US SCHED_SECOND /* the same for the restore alone, where it is known */
 #define RETURN_HALVED_US (120 * SCHED_SECOND) /* of idleness make a return half as likely */
+#define SAVING_COST_PER_SECOND 100
+#define SAVING_COST_MAX (100 * SCHED_WHOLE)
 
 /* The order in which victims are taken. */
 enum preference {
@@ -21,6 +23,7 @@ enum preference {
     PREFER_COSTLY,
     PREFER_BLOCKED, /* it waits for more memory itself */
     PREFER_RUNNING,
+    PREFER_SAVING, /* it runs and must be suspended; its price is the device time that is lost */
     PREFER_LATER,
     PREFERENCES
 };
@@ -31,63 +34,50 @@ static const uint32_t penalties[PREFERENCES] = {[PREFER_IDLE] = 10,
                                                 [PREFER_COSTLY] = 2 * SCHED_WHOLE,
                                                 [PREFER_BLOCKED] = 2 * SCHED_WHOLE,
                                                 [PREFER_RUNNING] = 20 * SCHED_WHOLE,
+                                                [PREFER_SAVING] = 22 * SCHED_WHOLE,
                                                 [PREFER_LATER] = 200 * SCHED_WHOLE};
 
-bool victims_can_pause(const struct sched *s, const struct cell *c)
+/* Returns how soon a running cell that need not give way yet will be gone. */
+static enum horizon later_horizon(const struct sched *s, int64_t now, const struct cell *requester,
+                                  const struct cell *c)
 {
-    return !s->conf.memory_stays || c->preemptible;
-}
-
-static bool has_turns(const struct sched *s, const struct cell *c)
-{
-    return s->conf.quantum_us && !kernel_of(s, c)->tenant.holds;
-}
-
-/* Whether the running cell `c` has used up its turn, and the requester has the better claim. */
-static bool turn_is_over(struct sched *s, int64_t now, const struct cell *requester,
-                         const struct cell *c)
-{
-    if (!has_turns(s, c) || requester->priority < c->priority)
-        return false;
-    if (!planner_reached(s, now, c->turn_began + planner_quantum(s, c)))
-        return false;
-    /* A cell that waits to grow is not being served, although it counts as running. */
-    int64_t service = cell_served(requester, requester->waiting_since);
-    int64_t lead = service - cell_served(c, now);
-    int64_t caught_up = requester->waiting_since + CATCH_UP_QUANTA * planner_quantum(s, requester);
-    return planner_reached(s, now, now + lead + 1) || planner_reached(s, now, caught_up);
-}
-
-/* The rule of policies that distinguish long cells from short ones. */
-static bool yields_as_long(struct sched *s, int64_t now, const struct cell *requester,
-                           const struct cell *c)
-{
-    if (!s->conf.policy->remains || yield_long(&s->conf, requester, requester->waiting_since))
-        return false;
-    int64_t short_for = s->conf.threshold_us - s->conf.policy->remains(c, now);
-    return planner_reached(s, now, now + short_for);
+    bool can_leave = turns_method(s, now, c, false) != METHOD_NONE;
+    if (!can_leave && c->wanted_share) /* it will not finish without more memory */
+        return HORIZON_NEVER;
+    if (suspension_is_returning(s, now, requester) && !c->run.had_turn &&
+        cell_served(c, now) < turns_length(s, now, requester))
+        return HORIZON_SHORT;
+    return can_leave && turns_apply(s, c) ? HORIZON_SOON : HORIZON_FINITE;
 }
 
 static void classify_running(struct sched *s, int64_t now, const struct cell *requester,
                              struct victim *v)
 {
     const struct cell *c = v->cell;
-    bool can_pause = victims_can_pause(s, c);
-    bool can_pause_now = can_pause && c->state == CELL_RUNS;
+    bool runs = c->state == CELL_RUNS;
     v->horizon = HORIZON_NOW;
-    if (c->state == CELL_PAUSING) {
+    if (cell_is_leaving(c)) {
         v->preference = PREFER_LEAVING;
-    } else if (can_pause_now && c->wanted_share && requester->wanted_share) {
+    } else if (runs && turns_can_pause(s, c) && c->wanted_share && requester->wanted_share) {
         v->preference = PREFER_BLOCKED; /* or they would wait for each other */
-    } else if (can_pause_now &&
-               (turn_is_over(s, now, requester, c) || yields_as_long(s, now, requester, c))) {
-        v->preference = PREFER_RUNNING;
+    } else if (runs && planner_reached(s, now, turns_yields_at(s, now, requester, c))) {
+        bool suspends = turns_method(s, now, c, false) == METHOD_SUSPEND;
+        v->preference = suspends ? PREFER_SAVING : PREFER_RUNNING;
+        if (suspends)
+            v->price = (double)turns_cost(s, c, METHOD_SUSPEND) * c->need.devices;
     } else {
         v->preference = PREFER_LATER;
-        v->horizon = can_pause && has_turns(s, c) ? HORIZON_SOON : HORIZON_FINITE;
-        if (!can_pause && c->wanted_share) /* it will not finish without more memory */
-            v->horizon = HORIZON_NEVER;
+        v->horizon = later_horizon(s, now, requester, c);
     }
+}
+
+/* Returns what it costs to take the victim, in the unit of `penalties`. */
+static uint32_t victim_cost(const struct victim *v)
+{
+    if (v->preference != PREFER_SAVING)
+        return penalties[v->preference] + v->share + v->seniority;
+    double lost = v->price / SCHED_SECOND * SAVING_COST_PER_SECOND;
+    return penalties[PREFER_SAVING] + (uint32_t)MIN(lost, SAVING_COST_MAX);
 }
 
 bool victims_is_spared(int64_t now, const struct kernel *k)
@@ -198,7 +188,7 @@ bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, 
             ret->freed -= v->share;
             memmove(ret->items + i, v + 1, (--taken - i) * sizeof *v);
         } else if (v->preference != PREFER_LEAVING) {
-            ret->cost += penalties[v->preference] + v->share + v->seniority;
+            ret->cost += victim_cost(v);
         }
     }
     ret->count = taken;

@@ -1,17 +1,18 @@
 /* Who gives way to whom. */
 #include <string.h>
 
-#include "sched/policy.h"
+#include "sched/engine.h"
 
-bool yield_long(const struct sched_conf *conf, const struct cell *c, int64_t now)
+bool yield_long(const struct sched *s, const struct cell *c, int64_t now)
 {
-    return conf->policy->remains && !(conf->memory_stays && c->need.devices && !c->preemptible) &&
-           conf->policy->remains(c, now) >= conf->threshold_us;
+    if (!s->conf.policy->remains || s->conf.policy->remains(c, now) < s->conf.threshold_us)
+        return false;
+    return c->run.had_turn || kernel_of(s, c)->has_offer || turns_can_pause(s, c);
 }
 
 /* Long cells that run on a node, the largest first. One that shares a device with others frees
  * none. */
-static int list_long(const struct sched_conf *conf, const struct node *n, int64_t now,
+static int list_long(struct sched *s, const struct node *n, int64_t now,
                      const struct cell *ret[SCHED_DEVICES])
 {
     int count = 0;
@@ -19,7 +20,9 @@ static int list_long(const struct sched_conf *conf, const struct node *n, int64_
     {
         const struct cell *c = container_of(it, struct cell, on_node);
         if (c->state != CELL_RUNS || place_part(&c->need) || count == SCHED_DEVICES ||
-            !yield_long(conf, c, now))
+            !yield_long(s, c, now))
+            continue;
+        if (!planner_reached(s, now, turns_available_at(s, now, c)))
             continue;
         int i = count++;
         for (; i > 0 && ret[i - 1]->need.devices < c->need.devices; i--)
@@ -29,11 +32,11 @@ static int list_long(const struct sched_conf *conf, const struct node *n, int64_
     return count;
 }
 
-int yield_devices(const struct sched_conf *conf, const struct node *n, uint64_t devices,
-                  int64_t now, const struct cell *ret[SCHED_DEVICES])
+int yield_devices(struct sched *s, const struct node *n, uint64_t devices, int64_t now,
+                  const struct cell *ret[SCHED_DEVICES])
 {
     uint64_t freed = n->free;
-    int all = list_long(conf, n, now, ret), used = 0;
+    int all = list_long(s, n, now, ret), used = 0;
     for (int i = 0; i < all; i++)
         if (ret[i]->devices & devices) {
             freed |= ret[i]->devices;
@@ -52,11 +55,11 @@ double yield_loss(const struct sched_conf *conf, const struct cell *const *cells
     return loss;
 }
 
-int yield_plan(const struct sched_conf *conf, const struct node *n, const struct sched_need *need,
-               int64_t now, const struct cell *ret[SCHED_DEVICES])
+int yield_plan(struct sched *s, const struct node *n, const struct sched_need *need, int64_t now,
+               const struct cell *ret[SCHED_DEVICES])
 {
     struct sched_size free = place_promised(n);
-    int all = list_long(conf, n, now, ret), used = 0;
+    int all = list_long(s, n, now, ret), used = 0;
     if (place_owes(n))
         return -1;
     for (; !place_holds(&free, need); used++) {

@@ -107,6 +107,10 @@
       "queue order; interactive is fair-share with preemption after 30 s")                     \
     X(lend_preempt, "lend-preempt", INT, "0", "SECONDS",                                       \
       "pause a GPU cell after this time for cells that have run less; 0: as the policy does")  \
+    X(lend_savepoints, "lend-savepoints", STR, "auto", "auto|always|off",                      \
+      "preempt a run through its savepoint: if a pause is worse, always, or never")            \
+    X(lend_max_loss, "lend-max-loss", INT, "10", "PERCENT",                                    \
+      "share of a long run's time that hand-overs may take; 100: no limit")                    \
     X(lend_half_life, "lend-half-life", INT, "86400", "SECONDS",                               \
       "fair-share: half-life of past usage")                                                   \
     X(user_limit, "user-limit", STR, "", "LIMIT",                                              \
