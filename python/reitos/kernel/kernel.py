@@ -14,7 +14,7 @@ import time
 
 from reitos import magics
 from reitos.autosave.transcript import Transcript
-from reitos.kernel import hidden_gpus, pause_request
+from reitos.kernel import hidden_gpus, pause_request, stepping_aside
 from reitos.kernel import kernel_hooks as hooks
 from reitos.kernel.cell_events import CellEnd, CellStart, RequestEvents, SaveScheduler
 from reitos.kernel.cell_outcome import CellOutcome
@@ -120,17 +120,25 @@ class KernelKeeper(Keeper):
                           self.final_save, self.outcome)
         end = CellEnd(shell, loop, cells, self.notices, self.recovery, self.status_file, self.outcome,
                       self.scheduler)
+        transcript = Transcript(self.app)
+        observers = [self.first_request.on_request]
+        if not self.host.is_guest:
+            aside = stepping_aside.SteppingAside(self.host, self.autosave, self.idle, cells, transcript,
+                                                 self.status_file)
+            observers.append(aside.on_request)
+            idle_callbacks += ("pre_run_cell", aside.on_pre_run_cell), ("post_run_cell", aside.on_post_run_cell)
+            hooks.add_request(kernel, "control", stepping_aside.REQUEST, aside.on_preempt_request)
         hooks.keep_callbacks(shell, loop, cells, self.saver, end, [
             ("pre_execute", requests.on_pre_execute), ("post_execute", requests.on_post_execute),
             ("pre_run_cell", start.on_pre_run_cell), ("post_run_cell", end.on_post_run_cell), *idle_callbacks])
-        hooks.prepare_requests(kernel, loop, self.first_request, self.autosave)
+        hooks.prepare_requests(kernel, loop, observers, self.autosave)
         hooks.add_request(kernel, "shell", "reitos_dismiss_request", requests.on_dismiss_request)
         pauses = pause_request.PauseRequests(self.app, cells, self.saver, self.autosave)
         hooks.add_request(kernel, "control", pause_request.REQUEST, pauses.on_request)
         hooks.follow_comms(kernel, cells, self.scheduler)
         hooks.flush_before_shutdown(kernel, loop, cells, self.saver, self.final_save)
         hooks.load_before_reading(kernel, loop, self.changes, self.recovery)
-        self.autosave.install(Transcript(self.app))
+        self.autosave.install(transcript)
         self.final_save.install()
         hooks.detach_children(self.link, self.queue, self.changes)
         if not self.host.is_guest:

@@ -16,7 +16,6 @@ from reitos.autosave.service import Autosaver
 from reitos.kernel.cell_events import CellEnd, SaveScheduler
 from reitos.kernel.event_guard import EventGuard
 from reitos.kernel.final_save import FinalSave
-from reitos.kernel.first_request import FirstRequest
 from reitos.patches.patching import Patch
 from reitos.state.common import held_interrupts
 from reitos.state.common.event_loop import runs_on
@@ -96,11 +95,13 @@ def keep_callbacks(shell: Any, loop: asyncio.AbstractEventLoop, cells: CellTrack
     FORKS.install(os.register_at_fork, after_in_child=unregister)
 
 
-def prepare_requests(kernel: Any, loop: asyncio.AbstractEventLoop, first_request: FirstRequest,
+def prepare_requests(kernel: Any, loop: asyncio.AbstractEventLoop, observers: Sequence[Handler],
                      autosave: Autosaver) -> None:
+    """Shows each execute request of the main shell to `observers`, before it gets its execution count."""
     def handle(handler: Handler, stream: Any, identity: Any, request: dict[str, Any]) -> Any:
         if runs_on(loop):
-            first_request.on_request(request)
+            for observe in observers:
+                observe(request)
         autosave.on_request(request.get("content") or {}, request.get("metadata") or {})
         return handler(stream, identity, request)
 

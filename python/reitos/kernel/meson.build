@@ -16,6 +16,7 @@ kernel_files = files(
   'pause_request.py',
   'resume.py',
   'status_file.py',
+  'stepping_aside.py',
   'unfinished.py',
 )
 foreach f : kernel_files

@@ -80,6 +80,8 @@ class StatusFile:
         self._outcome: dict[str, Any] | None = None
         self._process = process
         self._request: str | None = None
+        # A cell has stepped aside, so clients must not hear that it is lost or unfinished.
+        self.expects_return = bool(os.environ.pop("REITOS_STEPPED_ASIDE", ""))
         saver.version_captured.subscribe(self.record_capture)
         saver.status_changed.subscribe(self.publish)
         if not mark.path:
@@ -122,6 +124,10 @@ class StatusFile:
                 self._outcome["recomputable"] = names[:MAX_VARIABLES]
             if was_announced and (restored.error or self._unrestored):  # clients show each ID once
                 self._outcome["id"] += "-loaded"
+
+    def forget_recovery(self) -> None:
+        """Drops the outcome of the restore, because a cell that has stepped aside replaces that state."""
+        self._outcome = None
 
     def dismiss_unfinished(self) -> None:
         if self._outcome and self.unfinished.status:  # a tab that opens later must not report the cell as lost
@@ -174,5 +180,9 @@ class StatusFile:
                                                       "detail": cell.long_interval.text[:MAX_SOURCE_CHARACTERS]}
         if self.unfinished.status:
             status["unfinished"] = self.unfinished.status
+        if self.expects_return:
+            status["recovery"] = None
+            status.pop("autosave", None)
+            status.pop("unfinished", None)
         data = json.dumps(status, ensure_ascii=False).encode("utf-8", "replace")[:FILE_BYTES - 1] + b"\0"
         self._memory[:len(data)] = data

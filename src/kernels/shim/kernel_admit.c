@@ -31,10 +31,10 @@ static int read_request(void *arg, struct jmsg *cell, struct cell_request *ret, 
     if (rc < 0)
         return rc;
     struct sched_need requested = ret->need;
-    if (suspended_job(cell)) {
+    if (suspended_job(cell))
         ret->need.devices = MAX(ret->need.devices, 1);
+    if (suspended_is_any(cell))
         ret->defer_us = 0;
-    }
     if (need_none(&ret->need))
         return 0;
     rc = lend_check(k->host->lend, &ret->need, e);
@@ -73,6 +73,8 @@ static bool is_releasing_gpu(void *arg, bool requests_gpu)
 
 static int renew_if_needed(struct kernel *k, int answer)
 {
+    if (answer > 0 && k->state == KSTATE_CONNECTING)
+        return 0; /* see kernel_admit_early() */
     if (answer != KERNEL_LEASE_NEW_PROCESS)
         return answer;
     if (!kernel_renews(k))
@@ -155,6 +157,19 @@ int kernel_admit(struct kernel *k, struct jmsg *m, struct err *e)
     return admission_check(k->admission, m, e);
 }
 
+bool kernel_admit_early(struct kernel *k)
+{
+    struct cell_request request;
+    struct err e = {0};
+    struct jmsg *cell = execq_next_cell(k->queue);
+    if (k->state != KSTATE_CONNECTING || !suspended_is_preempted(cell) || kernel_lease_cell(k))
+        return false;
+    if (read_request(k, cell, &request, &e) != 0 || need_none(&request.need))
+        return false;
+    IGNORE_RESULT(kernel_admit(k, cell, &e)); /* the queue's own check repeats a refusal */
+    return kernel_lease_cell(k) && k->loan.need.devices;
+}
+
 bool kernel_waits_asleep(struct kernel *k)
 {
     struct cell_request request;
@@ -175,6 +190,7 @@ void kernel_cell_ended(struct kernel *k, const struct jmsg *m)
 {
     kernel_gpu_end_wait(k);
     kernel_lease_end(k);
+    kernel_preempt_cell_ended(k, m);
     admission_end(k->admission, m);
     kernel_forget_announced(k); /* after a crash, it may be queued again */
 }
@@ -185,6 +201,8 @@ void kernel_withdraw(struct kernel *k, const struct jmsg *m)
         kernel_cell_ended(k, m);
     else
         admission_end(k->admission, m);
+    if (suspended_is_preempted(m))
+        kernel_preempt_cell_ended(k, m);
 }
 
 void kernel_lack_report(struct kernel *k, const char *cell, const char *text, bool failed)

@@ -62,7 +62,7 @@ static bool has_ticket(const struct jmsg *cell)
 bool kernel_continue_begin(struct kernel *k, const struct jmsg *cell)
 {
     struct kernel_continue *c = k->continuing;
-    if (c->crashes && has_ticket(cell))
+    if (suspended_is_preempted(cell) || (c->crashes && has_ticket(cell)))
         return true;
     json_decref(c->savepoint);
     *c = (struct kernel_continue){.unfinished = c->unfinished, .is_marked = c->is_marked};
@@ -71,7 +71,10 @@ bool kernel_continue_begin(struct kernel *k, const struct jmsg *cell)
 
 bool kernel_continue_rewrite(json_t *content, const json_t *metadata)
 {
-    json_t *command = json_object_get(json_object_get(metadata, AUTOMATIC_TICKET), "command");
+    json_t *ticket = json_object_get(metadata, AUTOMATIC_TICKET);
+    if (!ticket)
+        ticket = json_object_get(metadata, SUSPENDED_TICKET);
+    json_t *command = json_object_get(ticket, "command");
     return json_is_string(command) && json_object_set(content, "code", command) == 0;
 }
 
@@ -213,7 +216,7 @@ bool kernel_continue_requeue(struct kernel *k, const char *reason)
 bool kernel_continue_is_due(const struct kernel *k)
 {
     const struct jmsg *next = execq_next_cell(k->queue);
-    return has_ticket(next) || suspended_job(next);
+    return has_ticket(next) || suspended_is_any(next);
 }
 
 struct jmsg *kernel_continue_cell(const struct kernel *k)
@@ -221,7 +224,7 @@ struct jmsg *kernel_continue_cell(const struct kernel *k)
     if (execq_running(k->queue))
         return execq_running(k->queue);
     struct jmsg *next = execq_next_cell(k->queue);
-    return has_ticket(next) ? next : NULL;
+    return has_ticket(next) || suspended_is_preempted(next) ? next : NULL;
 }
 
 json_t *kernel_continue_export(const struct kernel *k, const json_t *status)

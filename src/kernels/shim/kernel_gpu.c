@@ -26,6 +26,8 @@ struct kernel_gpu {
 static int acquire_lease(void *arg, struct err *e)
 {
     ((struct kernel *)arg)->gpu_use->requested = true;
+    if (kernel_admit_early(arg))
+        return 0;
     return kernel_lease_add_gpus(arg, e);
 }
 
@@ -37,6 +39,8 @@ static void release_lease(void *arg)
 static int64_t idle_timeout(void *arg)
 {
     const struct kernel *k = arg;
+    if (kernel_preempt_is_away(k))
+        return IDLE_IN_CELL_US;
     return execq_running(k->queue) || k->state == KSTATE_CONNECTING ? IDLE_IN_CELL_US
                                                                     : IDLE_BETWEEN_CELLS_US;
 }
@@ -130,8 +134,8 @@ static void show_wait(void *arg, const char *text)
     bool same_cell = cell == k->gpu_use->wait.cell;
     if (!text || !same_cell)
         kernel_gpu_end_wait(k);
-    bool shown_elsewhere =
-        kernel_lease_halted(k) || admission_state(k->admission) == ADMISSION_LEASING;
+    bool shown_elsewhere = kernel_lease_halted(k) || kernel_preempt_is_away(k) ||
+                           admission_state(k->admission) == ADMISSION_LEASING;
     if (!text || !cell || shown_elsewhere ||
         (k->gpu_use->wait.text && !strcmp(text, k->gpu_use->wait.text)))
         return;

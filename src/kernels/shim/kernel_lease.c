@@ -75,6 +75,8 @@ static void tell_place(void *arg)
     struct kernel *k = arg;
     tell_later(k, TELL_AGAIN_MS);
     lend_look(k->host->lend);
+    if (kernel_preempt_is_away(k))
+        return; /* its own notice shows the wait */
     autofree char *text = residency_describe_wait(k->host->lend, &k->loan);
     if (!text || (k->lease->place && !strcmp(text, k->lease->place_text)))
         return;
@@ -208,6 +210,7 @@ static void on_loan(void *arg, enum loan_event what)
 {
     struct kernel *k = arg;
     gpu_tenant_notify(&k->gpu, what);
+    kernel_preempt_review(k);
     kernel_footprint_lease(k);
     if (what == LOAN_WANTED || what == LOAN_REVOKED || k->loan.implicit)
         return;
@@ -244,7 +247,9 @@ static void give_back(struct kernel *k)
     halt(k, 0);
     gpu_tenant_revoke(&k->gpu);
     gpu_tenant_wake(&k->gpu);
+    kernel_preempt_release(k);
     lend_end(k->host->lend, &k->loan);
+    kernel_preempt_review(k);
     kernel_footprint_lease(k);
     if (k->pid != loan_pid(&k->loan)) /* a hold ends with its process */
         k->loan.hold_until_us = 0;
@@ -503,6 +508,7 @@ void kernel_lease_free(struct kernel *k)
     give_back(k);
     free(k->lease->stays);
     free(k->lease->place_text);
+    kernel_preempt_close(k);
     gpu_tenant_close(&k->gpu);
     lend_close(k->host->lend, &k->loan);
     free(k->lease);

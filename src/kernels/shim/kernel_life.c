@@ -159,8 +159,11 @@ static json_t *kernel_environment(const struct kernel *k)
     json_object_set_new(env, "REITOS_VAULT", json_string(k->files.vault ? k->files.vault : ""));
     kernel_fence_set_environment(k, env);
     json_object_del(env, "REITOS_SLEPT");
-    gpu_host_set_environment(k->host->gpus, env, k->id,
-                             loan_granted(&k->loan) ? k->loan.need.devices : 1);
+    json_object_del(env, "REITOS_STEPPED_ASIDE");
+    if (kernel_preempt_is_away(k))
+        json_object_set_new(env, "REITOS_STEPPED_ASIDE", json_string("1"));
+    bool has_request = loan_granted(&k->loan) || kernel_preempt_is_away(k);
+    gpu_host_set_environment(k->host->gpus, env, k->id, has_request ? k->loan.need.devices : 1);
     if (k->next.slept) {
         autofree char *idle = xasprintf("%ld", (long)((sys.mono_us() - k->stir_us) / 1000000));
         const char *why = k->next.requested ? "restarted" : "renewed";
@@ -258,7 +261,8 @@ void kernel_on_ready(struct kernel *k)
         return;
     kernel_move(k, KSTATE_READY);
     k->ready_us = sys.mono_us();
-    if (k->ready_once) /* clients that were answered from the cache heard "starting" last */
+    /* Clients that were answered from the cache heard "starting" last. */
+    if (k->ready_once && !kernel_preempt_is_away(k))
         kernel_status(k, "idle");
     k->ready_once = 1;
     k->next.slept = 0;
@@ -357,7 +361,8 @@ static void finish_stop(struct kernel *k)
 {
     struct err e = {0};
     kernel_push_later(k);
-    if (stop_cause_resumes(k->life->stop_cause) && execq_running(k->queue)) {
+    if (stop_cause_resumes(k->life->stop_cause) &&
+        (execq_running(k->queue) || kernel_preempt_is_away(k))) {
         kernel_continue_cut_short(k);
         kernel_notify(k, "failed", k->life->stop_cause);
     }
@@ -385,6 +390,8 @@ static void go_dead(struct kernel *k)
     autofree char *tail = kfiles_log_tail(&k->files);
     err_set(&e, ERR_KERNEL, "kernel died: %s%s%s", k->reason, *tail ? "\n" : "", tail);
     k->next.restore = 0;
+    if (kernel_preempt_is_away(k))
+        kernel_notify(k, "failed", k->reason);
     kernel_died(k, k->reason, false); /* no other process will take what waits */
     kernel_move(k, KSTATE_DEAD);
     log_warn("kernel is dead", "kernel", k->id, "reason", k->reason, NULL);
@@ -657,8 +664,9 @@ int kernel_sleep_control(struct kernel *k, struct jmsg *m, const struct jhead *h
 {
     int interrupt = !strcmp(h->msg_type, "interrupt_request");
     int shutdown = !strcmp(h->msg_type, "shutdown_request");
+    bool is_away = kernel_preempt_is_away(k);
     if (!(k->state == KSTATE_ASLEEP && (interrupt || shutdown)) &&
-        !(k->state == KSTATE_DROWSY && interrupt))
+        !((k->state == KSTATE_DROWSY || is_away) && interrupt))
         return 0;
     json_t *content = json_pack("{s:s}", "status", "ok");
     if (shutdown)
@@ -668,7 +676,7 @@ int kernel_sleep_control(struct kernel *k, struct jmsg *m, const struct jhead *h
     kernel_say_status(k, "idle", m);
     if (shutdown)
         shut_down(k);
-    else if (k->state == KSTATE_ASLEEP)
+    else if (k->state == KSTATE_ASLEEP || is_away)
         kernel_interrupt(k); /* a suspended cell may be waiting */
     return 1;
 }
@@ -718,6 +726,7 @@ struct kernel *kernel_new(const struct kernel_host *host, const char *id)
     kernel_outbox_init(k);
     kernel_loss_init(k);
     kernel_footprint_init(k);
+    kernel_preempt_init(k);
     kernel_lease_init(k);
     kernel_need_init(k);
     kernel_interrupt_init(k);
@@ -754,6 +763,7 @@ void kernel_free(struct kernel *k)
     kernel_suspend_free(k);
     kernel_interrupt_free(k);
     kernel_need_free(k);
+    kernel_preempt_free(k);
     kernel_footprint_free(k);
     kernel_loss_free(k);
     kernel_outbox_free(k);

@@ -18,6 +18,8 @@ static const char *running_id(struct jmsg *running)
 
 static const char *shown_state(const struct kernel *k)
 {
+    if (kernel_preempt_is_away(k) && k->next.restore)
+        return "busy";
     switch (k->state) {
     case KSTATE_READY:
     case KSTATE_DROWSY:
@@ -63,6 +65,7 @@ json_t *kernel_model(const struct kernel *k)
     kernel_record_describe(k, model);
     kernel_loss_describe(k, model);
     kernel_need_describe(k, model);
+    kernel_preempt_describe(k, model);
     kernel_continue_describe(k, model);
     kernel_fence_describe(k, model);
     kernel_transfer_describe(k, model);

@@ -102,8 +102,8 @@ void kernel_say_aborted(struct kernel *k, struct jmsg *request)
 {
     if (request == kernel_lease_cell(k))
         kernel_lease_show_cancelled(k);
-    kernel_withdraw(k, request);
     kernel_suspend_show_offer(k, request);
+    kernel_withdraw(k, request);
     kernel_say_status(k, "busy", request);
     kernel_say(
         k, JCHAN_SHELL, "execute_reply", request,
@@ -175,7 +175,10 @@ static int on_queue_admit(void *arg, struct jmsg *m)
     if (rc >= 0)
         return rc;
     kernel_announce(k, m);
+    if (kernel_preempt_is_away(k))
+        kernel_notify(k, "failed", e.msg);
     kernel_suspend_show_offer(k, m);
+    kernel_preempt_cell_ended(k, m);
     kernel_say(k, JCHAN_IOPUB, "error", m, error_content("NoDevices", e.msg, -1));
     kernel_say(k, JCHAN_SHELL, "execute_reply", m,
                error_content("NoDevices", e.msg, k->execution_count));
@@ -228,6 +231,7 @@ void kernel_died(struct kernel *k, const char *cause, bool quiet)
                          : has_begun(k)   ? EXECQ_RESTORES
                                           : EXECQ_UNBEGUN;
     k->messages->quiet = quiet;
+    kernel_preempt_before_reply(k, execq_running(k->queue));
     if (end == EXECQ_RESTORES)
         kernel_continue_cut_short(k);
     if (end == EXECQ_RESTORES && kernel_continue_requeue(k, cause)) {
@@ -249,6 +253,8 @@ static void say_idle(struct kernel *k, struct jmsg *request)
     kernel_say_status(k, "idle", request);
     if (k->busy && k->state == KSTATE_READY)
         kernel_say_status(k, "busy", execq_running(k->queue));
+    else if (kernel_preempt_is_away(k))
+        kernel_say_status(k, "busy", kernel_continue_cell(k));
 }
 
 static void answer_info(struct kernel *k, struct jmsg *request)
@@ -321,6 +327,8 @@ static void abort_later(struct kernel *k)
 void kernel_interrupt(struct kernel *k)
 {
     kernel_continue_overrule(k);
+    if (kernel_preempt_holds_interrupt(k))
+        return;
     int rc = execq_interrupt(k->queue);
     abort_later(k);
     kernel_suspend_note_interrupt(k);
@@ -564,7 +572,7 @@ static bool is_late_start(const struct kernel *k, struct jmsg *m)
 {
     autojson json_t *content = NULL;
     const struct slice *raw = &m->parts[JPART_CONTENT];
-    if (k->state != KSTATE_READY || !jmsg_is(m, "status") ||
+    if ((k->state != KSTATE_READY && !kernel_preempt_is_away(k)) || !jmsg_is(m, "status") ||
         !memmem(raw->data, raw->len, "starting", strlen("starting")) ||
         jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return false;
@@ -597,6 +605,8 @@ static void on_iopub(struct kernel *k, struct jmsg *m, const struct jhead *h)
 
 static void on_shell(struct kernel *k, struct jmsg *m, const struct jhead *h)
 {
+    if (is_reply_to(h, execq_running(k->queue)))
+        kernel_preempt_before_reply(k, execq_running(k->queue));
     kernel_record(k, m);
     if (strcmp(h->msg_type, "execute_reply") == 0) {
         take_count(k, m);
@@ -614,6 +624,12 @@ static void on_shell(struct kernel *k, struct jmsg *m, const struct jhead *h)
     execq_reply(k->queue, m);
 }
 
+static void on_preemption(struct kernel *k, struct jmsg *report)
+{
+    if (kernel_preempt_report(k, report))
+        kernel_interrupt(k);
+}
+
 static void on_message(void *arg, struct jmsg *m)
 {
     struct kernel *k = arg;
@@ -622,6 +638,8 @@ static void on_message(void *arg, struct jmsg *m)
         return; /* decoded by the connection already */
     if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_suspend"))
         kernel_suspend_begin(k, m);
+    else if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_preemption"))
+        on_preemption(k, m);
     else if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_keeps_state"))
         on_keeps_state(k);
     else if (m->channel == JCHAN_IOPUB)

@@ -78,6 +78,7 @@ struct kernel {
     struct kernel_footprint *footprint;
     struct kernel_memory *memory;   /* NULL unless the cell has a limit */
     struct kernel_pageout *pageout; /* NULL unless the cell is paused */
+    struct kernel_preempt *preempt;
     struct kernel_lease *lease;
     struct kernel_need *need;
     struct kernel_interrupt *interrupt;
@@ -135,6 +136,9 @@ void kernel_status(struct kernel *k, const char *state); /* on iopub, without a 
 /* Shows a notice in cell `m`. With `again`, it replaces the last one with the code `what`
  * (base/messages.h). */
 void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again);
+/* The same for a notice whose code changes. It replaces the last one with this `place`. */
+void kernel_show_in(struct kernel *k, struct jmsg *m, const char *place, const char *code,
+                    const char *text, bool again);
 /* Removes that notice from a cell that has waited to start. */
 void kernel_unshow(struct kernel *k, struct jmsg *m, const char *what);
 
@@ -165,6 +169,27 @@ void kernel_memory_end(struct kernel *k);
 /* kernel_pageout.c: while a cell is paused */
 void kernel_pageout_begin(struct kernel *k);
 void kernel_pageout_end(struct kernel *k);
+
+/* kernel_preempt.c */
+void kernel_preempt_init(struct kernel *k);
+void kernel_preempt_close(struct kernel *k); /* before the loan is closed */
+void kernel_preempt_free(struct kernel *k);
+void kernel_preempt_describe(const struct kernel *k, json_t *model);
+/* Asks the running cell to step aside, whatever the scheduler wants. Repeat it while the cell runs.
+ * Returns false if it has no offer. */
+bool kernel_preempt_request(struct kernel *k);
+void kernel_preempt_review(struct kernel *k); /* the loan has changed */
+/* Takes a message of the kernel. Returns whether an interrupt that was held is due now. */
+bool kernel_preempt_report(struct kernel *k, struct jmsg *message);
+void kernel_preempt_commit(struct kernel *k, json_t *ticket); /* the process ends; adds fields */
+void kernel_preempt_release(struct kernel *k);                /* before each lend_end() */
+/* This preempted request is about to be queued, here or after a migration. */
+void kernel_preempt_follow(struct kernel *k, struct jmsg *cell);
+void kernel_preempt_announce(struct kernel *k);        /* after that, where its process has ended */
+bool kernel_preempt_is_away(const struct kernel *k);   /* from then until its code runs again */
+bool kernel_preempt_holds_interrupt(struct kernel *k); /* call it once for each interrupt */
+void kernel_preempt_before_reply(struct kernel *k, const struct jmsg *cell);
+void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell);
 
 /* kernel_lease.c */
 void kernel_lease_init(struct kernel *k);
@@ -218,16 +243,6 @@ bool kernel_interrupt_pending(const struct kernel *k); /* until the cell has sta
 bool kernel_interrupted(const struct kernel *k);       /* since kernel_interrupt_new_cell() */
 void kernel_interrupt_new_cell(struct kernel *k);
 
-/* kernel_suspend.c */
-void kernel_suspend_init(struct kernel *k);
-void kernel_suspend_free(struct kernel *k);
-void kernel_suspend_ask(struct kernel *k); /* the running cell, if any; repeat it while that runs */
-void kernel_suspend_begin(struct kernel *k, struct jmsg *message); /* the kernel's ticket */
-void kernel_suspend_note_interrupt(struct kernel *k);
-/* Its process has ended. Returns whether that was for a suspension; the kernel is then drowsy. */
-bool kernel_suspend_finish(struct kernel *k);
-void kernel_suspend_show_offer(struct kernel *k, const struct jmsg *cell); /* it will not run */
-
 /* kernel_continue.c */
 void kernel_continue_init(struct kernel *k);
 void kernel_continue_free(struct kernel *k);
@@ -266,6 +281,16 @@ int64_t kernel_notify_started_us(const struct kernel *k);         /* wall clock 
 void kernel_notify_inherit(struct kernel *k, int64_t started_us); /* a cell of another node */
 void kernel_notify(const struct kernel *k, const char *event, const char *error);
 void kernel_notify_reply(const struct kernel *k, const struct jmsg *reply);
+
+/* kernel_suspend.c */
+void kernel_suspend_init(struct kernel *k);
+void kernel_suspend_free(struct kernel *k);
+void kernel_suspend_ask(struct kernel *k); /* the running cell, if any; repeat it while that runs */
+void kernel_suspend_begin(struct kernel *k, struct jmsg *message); /* the kernel's ticket */
+void kernel_suspend_note_interrupt(struct kernel *k);
+/* Its process has ended. Returns whether that was for a suspension; the kernel is then drowsy. */
+bool kernel_suspend_finish(struct kernel *k);
+void kernel_suspend_show_offer(struct kernel *k, const struct jmsg *cell); /* it will not run */
 
 /* kernel_fence.c */
 void kernel_fence_init(struct kernel *k);
@@ -341,6 +366,10 @@ void kernel_admit_free(struct kernel *k);
 void kernel_admit_describe(const struct kernel *k, json_t *model);
 int kernel_admit(struct kernel *k, struct jmsg *m, struct err *e); /* as admission_check() */
 void kernel_cell_ended(struct kernel *k, const struct jmsg *m);    /* the admitted one */
+/* Requests the lease of a preempted cell while its process still restores. With a lease of its own
+ * for the restore, the process could be evicted before the cell starts. kernel_gpu.c calls this.
+ * Returns whether it has requested GPUs. */
+bool kernel_admit_early(struct kernel *k);
 /* Whether the next cell is suspended and waits for another node, so that it needs no process. */
 bool kernel_waits_asleep(struct kernel *k);
 /* Must follow whenever a message is taken off the queue without being admitted or refused. */

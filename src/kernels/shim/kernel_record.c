@@ -197,7 +197,7 @@ static char *display_id(struct jmsg *m, const char *what)
 
 void kernel_unshow(struct kernel *k, struct jmsg *m, const char *what)
 {
-    if (!suspended_job(m)) {
+    if (!suspended_is_any(m)) {
         kernel_say(k, JCHAN_IOPUB, "clear_output", m, json_pack("{s:b}", "wait", 0));
         return;
     }
@@ -207,11 +207,17 @@ void kernel_unshow(struct kernel *k, struct jmsg *m, const char *what)
                          "transient", "display_id", id));
 }
 
+void kernel_show_in(struct kernel *k, struct jmsg *m, const char *place, const char *code,
+                    const char *text, bool again)
+{
+    autofree char *id = display_id(m, place);
+    kernel_say(k, JCHAN_IOPUB, again ? "update_display_data" : "display_data", m,
+               notice_with_code(code, notice_content(NOTICE_INFO, text, id)));
+}
+
 void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again)
 {
-    autofree char *id = display_id(m, what);
-    kernel_say(k, JCHAN_IOPUB, again ? "update_display_data" : "display_data", m,
-               notice_with_code(what, notice_content(NOTICE_INFO, text, id)));
+    kernel_show_in(k, m, what, what, text, again);
 }
 
 void kernel_announce(struct kernel *k, struct jmsg *cell)

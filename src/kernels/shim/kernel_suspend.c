@@ -1,5 +1,6 @@
-/* Suspends a running cell (shim/suspended.h). The kernel decides (reitos.demand): once its state is
- * durable, it sends a ticket after its last output, and waits to be killed. */
+/* Suspends a running cell (shim/suspended.h). The kernel decides (reitos.demand,
+ * reitos.kernel.stepping_aside): once its state is durable, it sends a ticket after its last
+ * output, and waits to be killed. */
 #include <signal.h>
 
 #include "base/alloc.h"
@@ -30,6 +31,10 @@ void kernel_suspend_begin(struct kernel *k, struct jmsg *message)
     struct jmsg *cell = execq_running(k->queue);
     if (!cell || k->suspend->request || jmsg_json(message, JPART_CONTENT, &ticket, NULL) < 0)
         return;
+    if (json_object_get(ticket, "preemptions")) {
+        json_object_set_new(ticket, "started_us", json_integer(kernel_notify_started_us(k)));
+        kernel_preempt_commit(k, ticket);
+    }
     *k->suspend = (struct kernel_suspend){.request = suspended_request(cell, ticket)};
     if (k->pid) /* without a valid ticket, this counts as a crash */
         kproc_signal(k->pid, SIGKILL);
@@ -46,11 +51,19 @@ bool kernel_suspend_finish(struct kernel *k)
     if (!request || k->state != KSTATE_READY || !execq_running(k->queue))
         return false;
     log_info("cell suspended", "kernel", k->id, NULL);
+    bool is_preempted = suspended_is_preempted(request);
+    if (is_preempted) {
+        kernel_continue_cut_short(k); /* in case it does not return */
+        kernel_preempt_release(k);
+        kernel_preempt_follow(k, request);
+    }
     execq_suspend(k->queue, request);
     kernel_announce(k, request); /* the next node reads it in the journal */
     k->busy = 0;
     kernel_move(k, KSTATE_DROWSY);
-    if (k->suspend->interrupted)
+    if (is_preempted)
+        kernel_preempt_announce(k);
+    else if (k->suspend->interrupted)
         execq_interrupt(k->queue);
     return true;
 }
@@ -58,10 +71,11 @@ bool kernel_suspend_finish(struct kernel *k)
 void kernel_suspend_show_offer(struct kernel *k, const struct jmsg *cell)
 {
     autofree char *offer = suspended_offer(cell);
+    const char *code = suspended_is_preempted(cell) ? MSG_CELL_LEFT_ASIDE : MSG_JOB_CELL_UNFINISHED;
+    kernel_preempt_before_reply(k, cell);
     if (offer)
-        kernel_say(
-            k, JCHAN_IOPUB, "display_data", cell,
-            notice_with_code(MSG_JOB_CELL_UNFINISHED, notice_content(NOTICE_WARNING, offer, NULL)));
+        kernel_say(k, JCHAN_IOPUB, "display_data", cell,
+                   notice_with_code(code, notice_content(NOTICE_WARNING, offer, NULL)));
 }
 
 void kernel_suspend_init(struct kernel *k)

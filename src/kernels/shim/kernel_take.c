@@ -132,8 +132,13 @@ static void skip_lost_positions(struct journal *journal)
 static void queue_suspended(struct kernel *k, struct last *l)
 {
     struct err e = {0};
-    if (execq_push(k->queue, l->request, &e) < 0)
+    if (execq_push(k->queue, l->request, &e) < 0) {
         fail(k, l, e.msg);
+    } else if (suspended_is_preempted(l->request)) {
+        autojson json_t *ticket = suspended_ticket(l->request);
+        kernel_notify_inherit(k, json_get_int(ticket, "started_us", l->request_us));
+        kernel_preempt_follow(k, l->request);
+    }
 }
 
 static char *describe_loss(const char *node, bool was_job)
@@ -207,7 +212,7 @@ void kernel_take(struct kernel *k, const json_t *after)
     else if (!left) /* as its process there has noted it, to be compared with what was saved */
         kfiles_mark_cells(&k->files, l.count, l.numbers.len ? l.numbers.data : "0", l.changing,
                           l.source ? l.source : "");
-    if (left && suspended_job(l.request))
+    if (left && suspended_is_any(l.request))
         queue_suspended(k, &l);
     else if (l.request && left)
         kernel_had_not(k, l.request); /* it was journalled while it waited there */

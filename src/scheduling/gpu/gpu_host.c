@@ -75,12 +75,25 @@ void gpu_host_poll(struct gpu_host *host, int64_t now)
         checkpointer_keep_helpers(host->checkpointer);
 }
 
+/* Returns the GPUs of a run that has stepped aside, or 0. The short cells are on these, so a choice
+ * by load would bind it to the GPU of another long run. */
+static uint64_t former_devices(const struct gpu_tenant *t)
+{
+    struct lend *lend = t->host->lend;
+    if (!loan_status(t->loan)->returning)
+        return 0;
+    uint64_t unusable = residency_withheld_devices(lend) | hotplug_leaving_devices(lend);
+    return t->last_devices & residency_responding_devices(lend) & ~unusable;
+}
+
 /* A new process joins its tenant on the GPUs that the tenant has leased or already sees. */
 static uint64_t choose_home(struct gpu_host *host, const struct gpu_tenant *t, uint32_t count)
 {
     uint64_t devices = loan_granted(t->loan) ? loan_devices(t->loan) : 0;
     if (!devices)
         devices = tenant_bound_devices(t);
+    if (!devices)
+        devices = former_devices(t);
     return gpu_host_add_devices(host, devices & ~residency_lost_devices(host->lend), count);
 }
 

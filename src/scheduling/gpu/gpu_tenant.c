@@ -148,8 +148,15 @@ static void report_driver_fault(struct gpu_tenant *t)
         t->ops->notify(t->loan->arg, 0, text);
 }
 
+static bool stays_resident(const struct gate_process *p)
+{
+    return is_resident(p) && !is_exiting(p);
+}
+
 static void evict(struct gpu_tenant *t)
 {
+    if (find_process(t, is_exiting) && !find_process(t, stays_resident))
+        return; /* the GPU is about to be free, and the owner may have a new process already */
     struct gate_process *p = find_process(t, is_poisoned);
     if (p && !(t->ops->is_busy && t->ops->is_busy(t->loan->arg)))
         tenant_kill(t, p, "a CUDA error had invalidated it, and others needed its memory");
@@ -181,6 +188,8 @@ static void announce_pause(struct gpu_tenant *t, int64_t now)
 /* Returns whether a release is in progress, during which no request is served. */
 static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
 {
+    if (loan_status(t->loan)->suspending)
+        return false; /* the run needs its GPU for the savepoint */
     if (loan_status(t->loan)->preempting) {
         if (loan_status(t->loan)->resident && gpu_tenant_can_checkpoint(t)) {
             if (!find_process(t, delays_pause))
@@ -232,6 +241,7 @@ static void deny_requests(struct gpu_tenant *t, const char *reason)
 static void open_gates(struct gpu_tenant *t, int64_t now)
 {
     t->share = t->loan->need.share;
+    t->last_devices = loan_devices(t->loan);
     t->used_us = now;
     if (tenant_awaits_self_test(t) || !tenant_reserve(t, now))
         return;
@@ -315,6 +325,8 @@ static void end_unused_lease(struct gpu_tenant *t, int64_t now)
     struct loan *loan = t->loan;
     if (!loan_state(loan) || !loan->implicit)
         return;
+    if (loan_status(loan)->suspending && find_process(t, has_context))
+        return; /* a long save makes no CUDA calls */
     if (!loan_pid(loan) || !find_process(t, has_context) ||
         now - t->used_us > t->ops->idle_timeout_us(loan->arg))
         t->ops->release(loan->arg);

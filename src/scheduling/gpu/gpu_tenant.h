@@ -45,6 +45,7 @@ struct gpu_tenant {
     bool elastic;                        /* its lease covers only the memory that it uses */
     uint64_t margin_bytes;               /* reserved for memory that is not accounted for */
     uint32_t share;                      /* thousandths of a GPU in the last lease that it used */
+    uint64_t last_devices;               /* of that lease */
     char failure[CHECKPOINT_REASON_MAX]; /* why the last checkpoint failed */
     uint32_t named_gpus;                 /* see gpu_host_note_code() */
     uint32_t obtainable_gpus; /* when a process last left their number to the gate; or 0 */

@@ -1,0 +1,279 @@
+/* Lets a running cell step aside: it takes a savepoint, its process ends, and it continues in the
+ * next one (docs/internals/preemption.md). The kernel's side is reitos.kernel.stepping_aside.
+ *
+ * The kernel reports its cell's offer, and the suspender passes the scheduler's request back. The
+ * kernel answers with a ticket, with which kernel_suspend.c queues the request again. The cell is
+ * then *away*, until the next process reports that its code runs. One notice shows all of this.
+ *
+ * A cell that declines or is late keeps running. An interrupt of a cell that is away waits for its
+ * return, so that the variables and handlers are those of plain Python. A second one cancels the
+ * cell. If it does not return, it is unfinished, and its savepoint is offered. */
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/messages.h"
+#include "gpu/suspender.h"
+#include "lease/residency.h"
+#include "shim/kernel_own.h"
+#include "shim/suspended.h"
+
+#define POLL_MS 100
+#define POLLS_PER_NOTICE 10
+#define REQUEST_US (600 * SCHED_SECOND) /* for a request that is not the scheduler's */
+#define REQUEST_AGAIN_US (10 * SCHED_SECOND)
+
+struct kernel_preempt {
+    struct suspender suspender;
+    bool has_reported;  /* the scheduler may know of the running cell */
+    int64_t request_us; /* monotonic; the last kernel_preempt_request() that was sent; or 0 */
+    int interrupts;     /* since the cell was asked */
+
+    struct jmsg *away; /* its request; or NULL */
+    struct loop_timer *poll;
+    unsigned polls;
+    char *text;         /* of its notice */
+    int64_t polled_us;  /* monotonic */
+    int64_t away_us;    /* all absences of the cell */
+    int64_t restart_us; /* the last one, without its waits */
+};
+
+static const char *id_of(struct jmsg *cell)
+{
+    const struct jhead *h;
+    return cell && jmsg_head(cell, &h, NULL) == 0 ? h->msg_id : "";
+}
+
+/* ---- asking ---- */
+
+static void ask(void *arg, int64_t deadline_us)
+{
+    struct kernel *k = arg;
+    struct jmsg *cell = execq_running(k->queue);
+    if (!cell || !k->pid || !k->conn)
+        return;
+    if (deadline_us)
+        k->preempt->interrupts = 0;
+    struct err e = {0};
+    autojson json_t *content =
+        json_pack("{s:s,s:f}", "request", id_of(cell), "until", (double)deadline_us / 1e6);
+    if (kconn_request(k->conn, "reitos_preempt_request", content, &e) < 0)
+        log_warn("cannot ask a cell to step aside", "kernel", k->id, "reason", e.msg, NULL);
+}
+
+bool kernel_preempt_request(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    int64_t now = sys.mono_us();
+    if (k->state != KSTATE_READY || !p->suspender.save_us)
+        return false;
+    bool is_due = !p->request_us || now - p->request_us > REQUEST_AGAIN_US;
+    if (is_due && p->suspender.state == SUSPENDER_IDLE) {
+        p->request_us = now;
+        ask(k, now + REQUEST_US);
+    }
+    return true;
+}
+
+void kernel_preempt_review(struct kernel *k)
+{
+    suspender_review(&k->preempt->suspender);
+}
+
+void kernel_preempt_commit(struct kernel *k, json_t *ticket)
+{
+    json_object_set_new(ticket, "away_us", json_integer(k->preempt->away_us));
+    suspender_commit(&k->preempt->suspender);
+}
+
+void kernel_preempt_release(struct kernel *k)
+{
+    suspender_finish(&k->preempt->suspender);
+}
+
+/* ---- while the cell is away ---- */
+
+/* Takes `text`. */
+static void show(struct kernel *k, const char *code, char *text, bool again)
+{
+    struct kernel_preempt *p = k->preempt;
+    if (!p->text || strcmp(p->text, text) != 0)
+        kernel_show_in(k, p->away, MSG_CELL_STEPPED_ASIDE, code, text, again);
+    free(p->text);
+    p->text = text;
+}
+
+static bool is_queued(const struct kernel *k)
+{
+    return (loan_state(&k->loan) && !loan_granted(&k->loan)) || gpu_tenant_waits(&k->gpu);
+}
+
+static void show_absence(struct kernel *k, bool again)
+{
+    const char *code = MSG_CELL_STEPPED_ASIDE;
+    const char *text = MSG_CELL_STEPPED_ASIDE_TEXT;
+    if (k->preempt->interrupts) {
+        code = MSG_CELL_STOPS_ON_RETURN;
+        text = MSG_CELL_STOPS_ON_RETURN_TEXT;
+    }
+    autofree char *wait = NULL;
+    if (loan_state(&k->loan) && is_queued(k))
+        wait = residency_describe_wait(k->host->lend, &k->loan);
+    show(k, code, wait ? xasprintf("%s %s", text, wait) : xstrdup(text), again);
+}
+
+static void count_time(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    int64_t elapsed_us = sys.mono_us() - p->polled_us;
+    p->polled_us += elapsed_us;
+    p->away_us += elapsed_us;
+    bool is_held = k->state == KSTATE_READY && !execq_running(k->queue);
+    if (k->state != KSTATE_ASLEEP && !is_held && !is_queued(k))
+        p->restart_us += elapsed_us;
+}
+
+static void on_poll(void *arg)
+{
+    struct kernel *k = arg;
+    count_time(k);
+    if (++k->preempt->polls % POLLS_PER_NOTICE == 0 && !kernel_left(k))
+        show_absence(k, true);
+}
+
+static void stop_following(struct kernel_preempt *p)
+{
+    p->poll = loop_timer_stop(p->poll);
+    p->away = jmsg_unref(p->away);
+    free(STEAL(p->text));
+}
+
+void kernel_preempt_follow(struct kernel *k, struct jmsg *cell)
+{
+    struct kernel_preempt *p = k->preempt;
+    autojson json_t *ticket = suspended_ticket(cell);
+    stop_following(p);
+    p->away = jmsg_ref(cell);
+    p->has_reported = true;
+    p->request_us = p->restart_us = 0;
+    p->away_us = json_get_int(ticket, "away_us", 0);
+    p->polled_us = sys.mono_us();
+    p->poll = loop_timer_start(k->host->loop, POLL_MS, POLL_MS, on_poll, k);
+}
+
+void kernel_preempt_announce(struct kernel *k)
+{
+    autojson json_t *ticket = suspended_ticket(k->preempt->away);
+    bool has_notice =
+        json_get_int(ticket, "preemptions", 0) > 1 && !json_get_bool(ticket, "has_cleared", 0);
+    show_absence(k, has_notice);
+}
+
+static void end_absence(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    autojson json_t *ticket = suspended_ticket(p->away);
+    long long times = json_get_int(ticket, "preemptions", 0);
+    count_time(k);
+    autobuf struct buf duration = BUF_INIT(BUF_DEFAULT_MAX);
+    buf_add(&duration, "%.1f s", (double)p->away_us / 1e6);
+    if (times > 1)
+        buf_add(&duration, " in total (%lld times)", times);
+    show(k, MSG_CELL_RETURNED, xasprintf(MSG_CELL_RETURNED_TEXT, buf_str(&duration)), true);
+    stop_following(p);
+}
+
+bool kernel_preempt_is_away(const struct kernel *k)
+{
+    return k->preempt->away != NULL;
+}
+
+bool kernel_preempt_holds_interrupt(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    p->interrupts++;
+    if (p->away) {
+        show_absence(k, true);
+        return p->interrupts == 1;
+    }
+    if (p->suspender.state == SUSPENDER_ASKED || p->request_us) {
+        ask(k, 0); /* if its ticket is on the way already, the count applies after its return */
+        suspender_decline(&p->suspender);
+    }
+    return false;
+}
+
+/* ---- the kernel's reports ---- */
+
+static void publish_offer(struct kernel_preempt *p, const json_t *offer)
+{
+    if (!json_is_object(offer)) {
+        suspender_withdraw(&p->suspender);
+        return;
+    }
+    double restart_s = json_number_value(json_object_get(offer, "restart_s"));
+    if (p->restart_us)
+        restart_s = (double)p->restart_us / 1e6;
+    suspender_offer(&p->suspender, json_number_value(json_object_get(offer, "save_s")), restart_s);
+}
+
+bool kernel_preempt_report(struct kernel *k, struct jmsg *message)
+{
+    struct kernel_preempt *p = k->preempt;
+    struct jmsg *cell = execq_running(k->queue);
+    autojson json_t *report = NULL;
+    if (!cell || jmsg_json(message, JPART_CONTENT, &report, NULL) < 0 ||
+        strcmp(json_get_str(report, "request", ""), id_of(cell)) != 0)
+        return false;
+    p->has_reported = true;
+    if (p->away) {
+        if (!json_get_bool(report, "returned", 0))
+            return false;
+        log_info("cell returned", "kernel", k->id, NULL);
+        end_absence(k);
+        if (p->interrupts)
+            return true;
+    }
+    publish_offer(p, json_object_get(report, "offer"));
+    if (json_get_bool(report, "declined", 0))
+        suspender_decline(&p->suspender);
+    k->host->changed(k->host->arg, k, 0);
+    return false;
+}
+
+void kernel_preempt_before_reply(struct kernel *k, const struct jmsg *cell)
+{
+    if (cell && cell == k->preempt->away)
+        end_absence(k);
+}
+
+void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell)
+{
+    struct kernel_preempt *p = k->preempt;
+    if (!p->has_reported || (p->away && cell != p->away))
+        return; /* the second case includes the request that `away` has replaced */
+    stop_following(p);
+    suspender_reset(&p->suspender);
+    *p = (struct kernel_preempt){.suspender = p->suspender};
+}
+
+void kernel_preempt_describe(const struct kernel *k, json_t *model)
+{
+    json_object_set_new(model, "can_step_aside", json_boolean(k->preempt->suspender.save_us));
+}
+
+void kernel_preempt_init(struct kernel *k)
+{
+    k->preempt = xcalloc(1, sizeof *k->preempt);
+    suspender_init(&k->preempt->suspender, k->host->loop, k->host->lend, &k->loan, ask);
+}
+
+void kernel_preempt_close(struct kernel *k)
+{
+    kernel_preempt_cell_ended(k, k->preempt->away);
+}
+
+void kernel_preempt_free(struct kernel *k)
+{
+    free(k->preempt);
+}
