@@ -40,6 +40,10 @@ def _describe_device(device: dict[str, Any], leases: list[dict[str, Any]]) -> st
 
 
 def _describe_lease(lease: dict[str, Any]) -> str:
+    if lease.get("suspension") == "saving":
+        return "stepping aside"
+    if lease.get("suspension") == "queued":
+        return f"stepped aside, position {lease['before'] + 1}"
     if lease["state"] == "waits":
         return f"waiting, position {lease['before'] + 1}"
     if lease.get("reason"):

@@ -254,6 +254,7 @@ static void describe_tenant(struct lease *lease)
         .restore_us = r->restore_us,
         .allocated = (uint64_t)r->allocated,
         .bytes = (uint64_t)r->bytes};
+    lease->loan.never_stopped = r->never_stopped;
     residency_describe(lease->broker->lend, &lease->loan, &tenant);
 }
 

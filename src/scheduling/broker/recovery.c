@@ -46,6 +46,7 @@ void recovery_restore(struct broker *b)
             continue;
         struct lease *lease = lease_new(b, &record.owner, record.kernel, slot);
         lease->recorded = record;
+        lease->loan.never_stopped = true; /* until its client reports otherwise */
         lease->decision.serial = record.serial;
         lease->report.renewals = record.renewals;
         memcpy(lease->processes, record.processes, sizeof lease->processes);

@@ -55,6 +55,7 @@ static const struct field report_fields[] = {
     REPORT(offered, 1),
     REPORT(save_us, SCHED_SUSPENSION_MAX_US),
     REPORT(restart_us, SCHED_SUSPENSION_MAX_US),
+    REPORT(never_stopped, 1),
     REPORT(declined, COUNTER_MAX),
     REPORT(suspended, COUNTER_MAX),
     {0},

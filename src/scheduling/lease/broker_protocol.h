@@ -41,7 +41,7 @@ struct lease_report {
     int64_t elastic, trimmable, costly, movable, handover_us, allocated, bytes; /* its tenant */
     int64_t restore_us;                                                         /* likewise */
     /* Preemption through savepoints, if the inventory says `suspends`; see suspension.h. */
-    int64_t offered, save_us, restart_us;
+    int64_t offered, save_us, restart_us, never_stopped;
     int64_t declined;  /* the last `suspend` token that it answered with a failure */
     int64_t suspended; /* while its run is `returning`, the serial of the request that it ended */
     int32_t pids[LEASE_PROCESSES_MAX]; /* processes with GPU memory; unused entries are 0 */

@@ -94,9 +94,10 @@ struct loan {
     bool proxy; /* in the broker: every pause sets `preempting`, and awaits lend_answer_pause() */
     /* the request; set before lend_ask() */
     struct sched_need need;
-    uint32_t share;    /* of a single device: reserve this instead of need.share; or 0 */
-    uint64_t required; /* devices that the grant must include */
-    bool implicit;     /* requested by the gate, and not by a cell's resource request */
+    uint32_t share;     /* of a single device: reserve this instead of need.share; or 0 */
+    uint64_t required;  /* devices that the grant must include */
+    bool implicit;      /* requested by the gate, and not by a cell's resource request */
+    bool never_stopped; /* its owner cannot stop its processes; see struct sched_tenant */
     /* for status reports; set at any time */
     int64_t hold_until_us; /* monotonic: until then its owner keeps it between cells */
     bool rests;            /* and no cell runs now */

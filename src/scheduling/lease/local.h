@@ -71,6 +71,8 @@ void local_demand_releases_soon(struct local *local);
 bool local_contended(const struct lend *l, const struct loan *loan);
 /* "gpu=1 cpu=2", or for an elastic request "1.5 GiB of GPU memory". */
 void local_describe_request(const struct lend *l, const struct loan *loan, char out[NEED_TEXT_MAX]);
+/* Returns the seconds until preemption is expected to serve the request, or -1 if unknown. */
+int64_t local_expected_wait_s(const struct lend *l, const struct loan *loan);
 char *local_describe_wait(struct lend *l, const struct loan *loan);
 
 /* local_users.c: users and groups */

@@ -17,6 +17,7 @@
 #define RELEASE_TIMEOUT_MAX_S 86400
 #define RELEASE_US_PER_GIB SCHED_SECOND
 #define WANTED_AGAIN_US (10 * SCHED_SECOND) /* until a demand is repeated */
+#define OVERDUE_US (5 * SCHED_SECOND)       /* an estimate that is this late is no longer shown */
 
 static bool is_growing(const struct loan *loan)
 {
@@ -113,6 +114,7 @@ void local_describe(struct local *local, struct loan *loan)
     struct sched_tenant traits = loan->tenant.traits;
     traits.eviction = local_record(loan)->eviction = rate_eviction(local, loan, now);
     traits.holds = local_record(loan)->holds = loan->hold_until_us > now;
+    traits.never_stopped = loan->never_stopped;
     sched_set_restore_time(local->sched, local_record(loan)->owner, loan->tenant.restore_us);
     sched_describe(local->sched, now, local_record(loan)->owner, &traits);
 }
@@ -248,6 +250,48 @@ static void describe_obstacles(struct lend *l, uint64_t useful, struct buf *text
     }
 }
 
+int64_t local_expected_wait_s(const struct lend *l, const struct loan *loan)
+{
+    if (loan_state(loan) != LOAN_WAITS && !is_growing(loan))
+        return -1;
+    int64_t start = sched_expected_start(local_backend(l)->sched, local_record(loan)->cell);
+    int64_t now = sys.mono_us();
+    if (start == SCHED_EVER || start < now - OVERDUE_US)
+        return -1;
+    return start > now ? (start - now + SCHED_SECOND - 1) / SCHED_SECOND : 0;
+}
+
+/* The steps are coarse, because a job prints a line whenever the text changes. */
+static void describe_expected_wait(const struct lend *l, const struct loan *loan, struct buf *text)
+{
+    long long seconds = local_expected_wait_s(l, loan);
+    if (seconds >= 90)
+        buf_add(text, " Starts in about %lld min.", (seconds + 30) / 60);
+    else if (seconds >= 0)
+        buf_add(text, " Starts in about %lld s.", seconds <= 5 ? 5 : (seconds + 5) / 10 * 10);
+}
+
+/* Other users read this, so it does not say why a run could not step aside. */
+static void describe_suspensions(const struct lend *l, const struct loan *loan, struct buf *text)
+{
+    uint64_t useful = useful_devices(l, loan);
+    bool saves = false, failed = false;
+    list_foreach(it, &local_backend(l)->records)
+    {
+        const struct loan *other = container_of(it, struct local_loan, link)->loan;
+        bool shares_host =
+            (loan->need.cores && other->need.cores) || (loan->need.memory && other->need.memory);
+        if (other == loan || !(shares_host || loan_occupied(other) & useful))
+            continue;
+        saves |= loan_status(other)->suspending;
+        failed |= loan_status(other)->suspension_failed;
+    }
+    if (saves)
+        buf_add(text, "\nA long run is saving its work to step aside.");
+    else if (failed)
+        buf_add(text, "\nA long run could not step aside, and keeps running for now.");
+}
+
 char *local_describe_wait(struct lend *l, const struct loan *loan)
 {
     char need[NEED_TEXT_MAX];
@@ -264,9 +308,11 @@ char *local_describe_wait(struct lend *l, const struct loan *loan)
     if (loan_state(loan) == LOAN_STOPPED && loan_pid(loan))
         buf_add(&text, "Paused so that other cells can run. ");
     buf_add(&text, "Waiting for %s (position %u in the queue).", need, lend_place(l, loan) + 1);
+    describe_expected_wait(l, loan, &text);
     for (uint64_t rest = residency_is_shared(l) ? useful_devices(l, loan) : 0; rest;
          rest &= rest - 1)
         describe_device(l, loan, rest & -rest, &text);
+    describe_suspensions(l, loan, &text);
     if (*local_why_barred(l, loan))
         buf_add(&text, "\n%s", local_why_barred(l, loan));
     describe_obstacles(l, useful_devices(l, loan), &text);

@@ -9,6 +9,19 @@
 
 #define REPORT_MAX_AGE_US SCHED_SECOND
 
+/* Returns the step of a suspension that the loan is at, or NULL. */
+static const char *suspension_name(const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    if (s->suspending)
+        return "saving";
+    if (s->returning && s->state == LOAN_WAITS)
+        return "queued";
+    if (s->suspension_failed)
+        return "failed";
+    return s->has_offer ? "offered" : NULL;
+}
+
 static json_t *loan_model(struct lend *l, const struct loan *loan)
 {
     char text[NEED_TEXT_MAX], request[NEED_TEXT_MAX];
@@ -26,12 +39,18 @@ static json_t *loan_model(struct lend *l, const struct loan *loan)
     if (left > 0)
         sys_time_iso(sys.wall_us() + left, until);
     autofree char *why = residency_describe_wait(l, loan);
-    return json_pack(
+    json_t *model = json_pack(
         "{s:s,s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I}", "kernel", loan->kernel, "request",
         request, "user", loan->user, "why", why, "need", need_text(&loan->need, text), "state",
         state, "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
         loan_state(loan) == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores", cores,
         "before", (json_int_t)(loan_state(loan) == LOAN_WAITS ? lend_place(l, loan) : 0));
+    int64_t wait_s = local_expected_wait_s(l, loan);
+    if (wait_s >= 0)
+        json_object_set_new(model, "starts_in", json_integer(wait_s));
+    if (suspension_name(loan))
+        json_object_set_new(model, "suspension", json_string(suspension_name(loan)));
+    return model;
 }
 
 /* A process that occupies devices without a lease. */

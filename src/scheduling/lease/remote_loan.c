@@ -56,6 +56,7 @@ static void send_report(struct remote_loan *m)
     report.restore_us = loan->tenant.restore_us;
     report.handover_us = loan->tenant.traits.handover_us;
     describe_suspension(loan_status(loan), &report);
+    report.never_stopped = loan->never_stopped;
     report.blocked = loan->blocked != NULL;
     report.refused = loan_status(loan)->refuses ? loan_status(loan)->wanted_us : 0;
     if (loan_idle_devices(loan) && !report.pids[0])
@@ -267,6 +268,8 @@ static void apply_pause(struct remote_loan *m)
     struct loan *loan = m->loan;
     if (loan_state(loan) != LOAN_HAS || !m->decision.pause || m->decision.pause == m->report.paused)
         return;
+    if (loan->never_stopped && !loan_devices(loan))
+        return; /* an older broker does not know that, and waits for the lease's end */
     m->pausing = m->decision.pause;
     if (loan_status(loan)->preempting)
         return;

@@ -229,8 +229,9 @@ void sched_describe(struct sched *s, int64_t now, uint32_t kernel, const struct 
     struct sched_tenant before = k->tenant;
     k->tenant = *t;
     if (before.elastic == t->elastic && before.trimmable == t->trimmable &&
-        before.holds == t->holds && before.eviction == t->eviction &&
-        before.movable == t->movable && before.handover_us == t->handover_us)
+        before.holds == t->holds && before.never_stopped == t->never_stopped &&
+        before.eviction == t->eviction && before.movable == t->movable &&
+        before.handover_us == t->handover_us)
         return;
     engine_account(s, now);
     if (before.elastic != t->elastic && k->node != SCHED_NONE)

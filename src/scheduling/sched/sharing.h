@@ -28,9 +28,10 @@ enum sched_eviction {
 
 /* What the scheduler knows of a kernel's processes. All zero: the defaults of sched.h. */
 struct sched_tenant {
-    bool elastic;   /* its cells split their device's time equally with other elastic ones */
-    bool trimmable; /* it may hold cached blocks */
-    bool holds;     /* its user has asked to keep the devices, so its turn does not end */
+    bool elastic;       /* its cells split their device's time equally with other elastic ones */
+    bool trimmable;     /* it may hold cached blocks */
+    bool holds;         /* its user has asked to keep the devices, so its turn does not end */
+    bool never_stopped; /* its processes cannot be stopped, so only the driver can pause it */
     enum sched_eviction eviction;
     uint64_t movable;    /* devices of its node that can replace the one that it requires */
     int64_t handover_us; /* to swap its memory out and back in */

@@ -57,7 +57,9 @@ bool turns_can_pause(const struct sched *s, const struct cell *c)
 {
     if (c->suspending)
         return false;
-    return !s->conf.memory_stays || !c->need.devices || c->preemptible;
+    if (s->conf.memory_stays && c->need.devices)
+        return c->preemptible;
+    return !kernel_of(s, c)->tenant.never_stopped;
 }
 
 /* A cell that waits for memory cannot reach its next savepoint. */

@@ -54,8 +54,13 @@ static void print_device(const json_t *v)
 static char *state_of(const json_t *loan)
 {
     const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
+    const char *suspension = json_get_str(loan, "suspension", "");
+    if (!strcmp(suspension, "saving"))
+        return xstrdup("stepping aside");
     if (!strcmp(state, "waits"))
-        return xasprintf("waiting, position %lld", (long long)json_get_int(loan, "before", 0) + 1);
+        return xasprintf("%s, position %lld",
+                         !strcmp(suspension, "queued") ? "stepped aside" : "waiting",
+                         (long long)json_get_int(loan, "before", 0) + 1);
     if (*json_get_str(loan, "reason", ""))
         return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
     if (!strcmp(state, "left")) /* its process is still there */

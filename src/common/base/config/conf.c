@@ -552,6 +552,9 @@ static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct
     r = load_flags(c, argc, argv, 0, ret_used, e);
     if (r < 0)
         return r;
+    if (c->lend_max_loss < 1 || c->lend_max_loss > 100)
+        return err_set(e, ERR_CONFIG, "lend-max-loss: %lld is not a percentage from 1 to 100",
+                       (long long)c->lend_max_loss);
     resolve_broker(c);
     make_absolute(c, "python", c->python);
     if (is_file(c->carbon))
