@@ -126,7 +126,7 @@ int64_t turns_yields_at(const struct sched *s, int64_t now, const struct cell *r
 
 /* suspension.c */
 /* A restart overlaps the wait for other cells, so a run is charged for all of its absence, up to
- * this many times its offer. */
+ * this many times its offer or up to one quantum. Any more was the turn of another long cell. */
 #define SUSPENSION_CHARGE_FACTOR 2
 /* Pauses or suspends the running cell, as turns_method() says. */
 void suspension_preempt(struct sched *s, int64_t now, struct cell *c, bool needs_memory);

@@ -14,8 +14,9 @@
 
 #include "sched/engine.h"
 
-#define RETRY_US (30 * SCHED_SECOND) /* after the first failure; it doubles with each further one \
-                                      */
+#define RETRY_US                                                                     \
+    (30 * SCHED_SECOND) /* after the first failure; it doubles with each further one \
+                         */
 #define RETRY_DOUBLINGS_MAX 5
 /* A restoring run is protected for this many times its `restart_us`, plus the margin. */
 #define RESTORE_FACTOR 3
@@ -160,6 +161,7 @@ void suspension_settle(struct sched *s, int64_t now, struct cell *c)
     c->run.away_us = now - k->absence.began;
     c->turn_began = now;
     int64_t most = SUSPENSION_CHARGE_FACTOR * turns_cost(s, c, METHOD_SUSPEND);
+    most = MAX(most, s->conf.quantum_us);
     turns_charge(s, &c->run, k->absence.productive, MIN(c->run.away_us, most));
     /* Saving and restoring count as service, but earn no credit. */
     c->run.paid_at += MIN(cell_served(c, now), k->absence.expires_at) - k->absence.productive;
