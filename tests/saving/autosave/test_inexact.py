@@ -99,6 +99,22 @@ def test_difference_that_only_the_restore_finds(nb):
     assert nb.value("i") == "5"
 
 
+def test_difference_in_an_object_that_the_loop_only_reads(nb):
+    nb.run("clock = simulator.Clock(); clock.time = 7")
+    nb.calm()
+    nb.run_until_killed("for i in range(6):\n    now = clock.time\n    save_if(i == 2); kill_if(i == 4)")
+    for _ in range(2):
+        assert "Clock does not pickle its time" in nb.run("%reitos continue", "error").text
+
+
+def test_continuing_names_an_inexact_variable_that_the_cell_does_not_use(nb):
+    nb.run("clock = simulator.Clock(); clock.time = 7; shared = []; box = [clock, shared]; other = [shared]")
+    nb.calm()
+    nb.run_until_killed("for i in range(6):\n    save_if(i == 2); kill_if(i == 4)")
+    assert "Not restored exactly: box, clock" in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("box[0] is clock, box[1] is shared is other[0]") == "(True, True)"
+
+
 @pytest.mark.parametrize(("option", "where"), [("", "the end of fold 0"), ("--inexact", "fold 1, i = 7")])
 def test_exact_savepoint_outlives_inexact_ones(nb, option, where):
     nb.run_until_killed("""def fit(fold):

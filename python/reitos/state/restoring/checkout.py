@@ -8,7 +8,7 @@ import sys
 from reitos.state.common.restored import RUNNING_CELL, Report, missing_of, shown
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
-from reitos.state.objects import generators
+from reitos.state.objects import generators, load_notes
 from reitos.state.pytorch import torch_options
 from reitos.state.restoring import image_loader, placement
 from reitos.wording.messages import message
@@ -31,6 +31,9 @@ class Checkout:
                 raise Refusal("the daemon sent no state")
             if resumes:
                 self.recovery.before_load.emit(image)
+                # Only a load finds and reports what an object has lost, so these must not stay in place.
+                reloaded = self.changes.connected(load_notes.inexact_variables)
+                answer["same"] = [name for name in answer["same"] if name not in reloaded]
             stay = {n: names[n] for n in answer["same"] if n in names}
             with contextlib.nullcontext() if "changes" in options else generators.trial_load():
                 report = image_loader.load(image[0], self.host.namespace, shell, packs=image[1:], stay=stay,

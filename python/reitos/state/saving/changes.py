@@ -143,6 +143,17 @@ class Changes:
             if name in self.names[user].inner:
                 yield user
 
+    def connected(self, names):
+        """Returns the variables with all that share objects with them, directly or through others."""
+        found = set(names)
+        todo = list(found)
+        while todo:
+            name = todo.pop()
+            more = {*self.related(name), *self.users.get(name, ())} - found
+            found |= more
+            todo += more
+        return found
+
     def mentioned(self, name):
         """Names that the functions which lie with this one may change; None: any. What could not be saved is
         not known, and may do anything."""
