@@ -9,6 +9,7 @@ autosave_files = files(
   'continuation.py',
   'continued_output.py',
   'displays.py',
+  'episodes.py',
   'execution.py',
   'file_guard.py',
   'interrupts.py',

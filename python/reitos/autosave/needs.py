@@ -19,12 +19,12 @@ import functools
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 
-from reitos.autosave import library_callers, obstacles
+from reitos.autosave import episodes, library_callers, obstacles
 from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.obstacles import LOOPS, Inexact
 from reitos.autosave.position import Position
 from reitos.state.common import continue_options
-from reitos.state.common.reflection import MRO, class_name, lookup
+from reitos.state.common.reflection import MRO, class_name
 from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.frames.remainder import Remainder
 from reitos.state.objects import attributes, parts, substitutes
@@ -181,21 +181,9 @@ class Needs:
             if name := self._reached.labels.get(key):
                 text = message("value-inexact", name=name, cause=cause,
                                use=obstacles.use_of(name, self._levels))
-                if self._is_in_episode(value):
+                if episodes.is_environment(value) and episodes.steps_before_reset(self._levels):
                     return message("inexact-in-episode", why=text)
                 inexact.append((self._namespace.get(name) is not value, text))
         if not inexact or continue_options.INEXACT in continue_options.chosen():
             return None
         return Inexact(min(inexact, key=lambda each: each[0])[1])
-
-    def _is_in_episode(self, value: object) -> bool:
-        """A simulation that starts over raises in step(), unless the loop calls reset() first."""
-        if not self._levels or not all(lookup(type(value), method) for method in ("reset", "step", "render")):
-            return False
-        level = self._levels[-1]
-        loop = next(node for node in reversed(level.path) if isinstance(node, (ast.For, ast.While)))
-        calls = [node for node in ast.walk(loop)
-                 if isinstance(node, ast.Attribute) and node.attr in ("reset", "step")]
-        if not calls:
-            return is_library(level.frame.f_code)
-        return min(calls, key=lambda node: (node.lineno, node.col_offset)).attr == "step"

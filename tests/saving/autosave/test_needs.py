@@ -85,6 +85,10 @@ REFUSED = {
     "results_of_map": (POOL + "rows = pool.map(lambda _: tracker.block(), [1])",
                        LOOP.format("pass") + "list(rows)", "rows could not be saved"),
     "episode": ("world = tracker.World()", LOOP.format("world.step()"), "in the middle of an episode"),
+    "episode_with_another_reset": ("world, noise = tracker.World(), threading.Barrier(1)",
+                                   LOOP.format("noise.reset(); world.step()"), "in the middle of an episode"),
+    "episode_around_the_loop": ("world = tracker.World()\ndef update():\n " + LOOP.format("pass"),
+                                "while True:\n    world.step(); update()", "in the middle of an episode"),
 }
 UNAFFECTED = {
     "attribute_of_the_constructor": ("reporter = Reporter()", "fit(tracker.Trainer(reporter))"),
@@ -136,6 +140,12 @@ def test_thread_that_only_a_library_holds_needs_consent(nb):
     assert re.search(r"tracker's Monitor: thread.*--inexact", nb.run("%reitos continue", "error").text)
     nb.run("%reitos continue --inexact")
     assert nb.value("last") == "5"
+
+
+def test_environment_that_the_loop_resets_needs_only_consent(nb):
+    nb.run_until_killed("world = tracker.World()\n" + LOOP.format("world.reset(); world.step()"))
+    nb.run("%reitos continue --inexact")
+    assert nb.value("i") == "5"
 
 
 def test_inexact_object_in_library_state_needs_consent(nb):
