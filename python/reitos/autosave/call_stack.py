@@ -40,6 +40,7 @@ ADAPTED_LOOP = "reitos.state.adapters.joblib", "call"  # written to be re-entere
 AROUND_RANKS = "reitos.state.pytorch.launcher_calls"  # likewise
 RANKS_PARENT = "reitos.script.children.parent", "call"
 SHELL_CALLS = ("ipykernel.zmqshell", "system_piped"), ("reitos.kernel.hosted_commands", "system")
+IGNITE_ENGINE = "ignite.engine.engine"  # has an option that replaces its generators by plain loops
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
 LAUNCHER_MODULES = "torch.multiprocessing.spawn", "torch.distributed.launcher.api"  # notebook_launcher's too
 # The obstacles which only say that the code was not between two iterations of a loop.
@@ -142,6 +143,8 @@ def _require_plain_function(frame: types.FrameType) -> None:
         raise NotResumable(message("inside-package", package=package))
     if code.co_name == "<genexpr>":
         raise NotResumable(message("inside-generator-expression", line=frame.f_lineno))
+    if code.co_flags & SUSPENDS and module == IGNITE_ENGINE:
+        raise NotResumable(message("inside-ignite-generator"))
     if code.co_flags & SUSPENDS:
         raise NotResumable(message("inside-generator", function=code.co_name))
 

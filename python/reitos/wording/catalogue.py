@@ -294,6 +294,7 @@ TEXTS = {
     "inside-formatting": "line {line} is formatting a string",
     "inside-generator": "it was inside the generator or coroutine {function}()",
     "inside-generator-expression": "it was inside the generator expression on line {line}; a list comprehension can continue",
+    "inside-ignite-generator": "Ignite runs its loop in a generator; set `Engine.interrupt_resume_enabled = False` before the training",
     "inside-package": "it was inside {package}, and not between two iterations of a loop",
     "inside-super-arguments": "line {line} is in the arguments of super()",
     "interrupted-cell-included": "Cell [{count}] was interrupted, and its changes so far are included.",

@@ -133,6 +133,31 @@ model = tokenizers.models.Unigram([(str(i), -10 * random.random()) for i in rang
 tokenizer = tokenizers.Tokenizer(model)
 tokenizer.add_special_tokens(["<end>"]); tokenizer.enable_truncation(9)
 """
+MECAB = r"""
+import fugashi, pathlib, transformers
+files = {"dicrc": "cost-factor = 800\nbos-feature = B", "matrix.def": "1 1\n0 0 0", "words.csv": "ab,0,0,1,W",
+         "char.def": "DEFAULT 0 0 1\nSPACE 0 1 0\n0x0020 SPACE", "unk.def": "DEFAULT,0,0,9,U\nSPACE,0,0,9,U",
+         "vocab.txt": "[UNK]\nab\nc"}
+for name, text in files.items():
+    pathlib.Path(name).write_text(text + "\n")
+fugashi.build_dictionary("index -f utf8 -t utf8")
+options = {"mecab_dic": None, "mecab_option": f"-r /dev/null -d {pathlib.Path.cwd()}"}
+tokenizer, edited = [
+    transformers.BertJapaneseTokenizer("vocab.txt", word_tokenizer_type="mecab", mecab_kwargs=options)
+    for _ in range(2)]
+edited.word_tokenizer.do_lower_case = True
+"""
+IGNITE = """
+from ignite.engine import Engine
+from reitos.autosave import service
+seen = []
+def describe_protection(engine, step):
+    save_if(True, "refused"); service._active._on_poll(0)  # as the timer does
+    return service._active.execution.describe()
+def train_step(engine, step):
+    seen.append(step)
+    save_if(step == 2); kill_if(step == 4)
+"""
 PROGRAMS = {
     "checkout": ("import torch, toolkit\nweight = torch.ones(2, requires_grad=True)", "toolkit.fit(weight)",
                  "weight.tolist()"),
@@ -166,6 +191,26 @@ def test_continues_exactly(ml_nb, name):
     ml_nb.run_until_killed(cell)
     assert "Not restored" not in ml_nb.shown(ml_nb.run("%reitos continue"))
     assert ml_nb.value(result) == expected
+
+
+@pytest.mark.extended
+def test_japanese_tokenizer_is_exact_unless_its_splitter_was_edited(ml_nb):
+    ml_nb.run(MECAB)
+    ml_nb.run_until_killed(LOOP.format("words = tokenizer.tokenize('abc')"))
+    shown = ml_nb.shown(ml_nb.run("%reitos continue"))
+    assert "Not restored exactly: edited (" in shown
+    assert ml_nb.value("step, words") == "(5, ['ab', 'c'])"
+
+
+@pytest.mark.extended
+def test_ignite_continues_with_the_option_that_the_refusal_names(ml_nb):
+    option = "Engine.interrupt_resume_enabled = False"
+    ml_nb.run(IGNITE)
+    assert option in ml_nb.value("Engine(describe_protection).run([0]).output")
+    ml_nb.run(option)
+    ml_nb.run_until_killed("state = Engine(train_step).run(range(6))")
+    ml_nb.run("%reitos continue")
+    assert ml_nb.value("seen") == repr(STEPS)
 
 
 @pytest.mark.extended

@@ -5,9 +5,12 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from reitos.state.common.reflection import class_name
 from reitos.state.objects.built_in import BuiltIn
 
 adapter = BuiltIn("transformers", tested="5.27", oldest="4.47")
+
+JAPANESE = "transformers.models.bert_japanese.tokenization_bert_japanese"
 
 
 @adapter.progress("transformers.trainer.Trainer")
@@ -16,3 +19,26 @@ def epoch_and_step(trainer: Any, variables: dict[str, Any]) -> dict[str, int] | 
     if not trainer.is_in_train:
         return None
     return {"epoch": max(1, math.ceil(trainer.state.epoch or 0)), "step": trainer.state.global_step}
+
+
+def _describe_word_splitter(splitter: Any) -> dict[str, Any]:
+    """Returns the options of a MecabTokenizer, with the dictionaries of its native tagger."""
+    return {**vars(splitter), "mecab": splitter.mecab.dictionary_info}
+
+
+@adapter.completion(f"{JAPANESE}.BertJapaneseTokenizer")
+def vouch_for_word_splitter(tokenizer: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Marks the MeCab splitter as saved if it equals the one that __setstate__() will put in its place."""
+    splitter = vars(tokenizer).get("word_tokenizer")
+    if class_name(type(splitter)) != (JAPANESE, "MecabTokenizer") or tokenizer.word_tokenizer_type != "mecab":
+        return reduced
+    function, arguments, state, *rest = reduced
+    rebuilt = function(*arguments)
+    try:
+        rebuilt.__setstate__(dict(state))
+    except RuntimeError:  # its dictionary is gone, so the general rules report the splitter as lost
+        return reduced
+    description = _describe_word_splitter(splitter)
+    if description != _describe_word_splitter(rebuilt.word_tokenizer):
+        return reduced
+    return function, arguments, {**state, "word_tokenizer": description}, *rest
