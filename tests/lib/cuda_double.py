@@ -31,7 +31,7 @@ def _integers(*names, count=None):
 
 class _Process(ctypes.Structure):
     _fields_ = (("owner", ctypes.c_uint32 * 16), *_integers("pid", "state", "fatal_error", "is_probe"),
-                *_integers("used", count=GPUS_MAX))
+                *_integers("used", "worked_ns", count=GPUS_MAX))
 
 
 class _Machine(ctypes.Structure):

@@ -58,6 +58,7 @@ extern const struct entry_point entry_points[]; /* in order of preference; ends 
 int64_t now_ns(void);
 const char *error_name(CUresult error); /* NULL if cuda.h does not define it */
 CUuuid gpu_uuid(int gpu);
+void note_work(void); /* for NVML's samples; needs a current context */
 void set_device_node_open(bool wanted);
 /* Applies the fault knobs of a step: sleeps, hangs, or returns the error to report. */
 CUresult inject_fault(enum step step);

@@ -58,6 +58,12 @@ static int64_t queue_launch(int64_t duration)
     return end;
 }
 
+void note_work(void)
+{
+    int64_t now = now_ns(), until = driver.busy_until_ns;
+    driver.process->worked_ns[driver.gpu_of[current_context->device]] = until > now ? until : now;
+}
+
 CUresult submit_work(void)
 {
     TRY(enter_context());
@@ -65,6 +71,7 @@ CUresult submit_work(void)
     if (duration)
         driver.busy_until_ns =
             driver.machine->time_slicing ? queue_launch(duration) : now_ns() + duration;
+    note_work();
     return CUDA_SUCCESS;
 }
 

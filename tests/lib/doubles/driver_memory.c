@@ -150,6 +150,7 @@ void memory_transfer(const struct transfer *t)
 
 static CUresult submit_copy(CUdeviceptr to, CUdeviceptr from, size_t size, CUstream stream)
 {
+    note_work();
     TRY(lock_running());
     struct allocation *target = *find_allocation(to), *source = *find_allocation(from);
     bool to_pinned = target && (target->kind == PINNED || target->kind == MANAGED);
@@ -184,6 +185,7 @@ DEFINE_COPY(cuMemcpyDtoD_v2, cuMemcpyDtoDAsync_v2, CUdeviceptr, CUdeviceptr);
 CUresult cuMemsetD8Async(CUdeviceptr p, unsigned char value, size_t size, CUstream stream)
 {
     ENTER_CONTEXT();
+    note_work();
     TRY(lock_running());
     char *target = memory_contents(p, size);
     if (target)
@@ -253,11 +255,6 @@ CUresult cuMemAlloc_v2(CUdeviceptr *ret, size_t size)
 }
 
 CUresult cuMemAllocAsync(CUdeviceptr *ret, size_t size, CUstream stream)
-{
-    return cuMemAlloc_v2(ret, size);
-}
-
-CUresult cuMemAllocFromPoolAsync(CUdeviceptr *ret, size_t size, CUmemoryPool pool, CUstream stream)
 {
     return cuMemAlloc_v2(ret, size);
 }

@@ -23,7 +23,7 @@ DRIVER = {
     "cuStreamDestroy_v2|cuFuncSetAttribute|cuModuleUnload": "ENTER_CONTEXT();",
     "cuMemSetAccess|cuMemPool(SetAttribute|SetAccess|TrimTo|Destroy)": "ENTER_QUERY();",
     "cuMemPoolGetAttribute": "ENTER_QUERY(); memset($2, 0, $1 < CU_MEMPOOL_ATTR_RELEASE_THRESHOLD ? 4 : 8);",
-    "cuDeviceGet(Default)?MemPool|cuMemPoolCreate": "ENTER_QUERY(); *$0 = (void *)&driver;",
+    "cuDeviceSetMemPool": "ENTER_QUERY();",
 }
 
 

@@ -36,6 +36,7 @@ struct process {
         char padding[64];
     } owner;
     _Atomic int64_t pid, state, fatal_error, is_probe, used[GPUS_MAX];
+    _Atomic int64_t worked_ns[GPUS_MAX]; /* when its last launch or copy ends; monotonic */
 };
 
 struct machine {

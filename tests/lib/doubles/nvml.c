@@ -14,6 +14,8 @@
  *     used:0 0          bytes that are in use
  *     busy:0 0          per cent
  *     pids:0            processes that use it: "12 345"
+ *     samples 1         0: the utilization of processes is not supported
+ *     percent:12 50     utilization of process 12 of machine.h, if it has launched or copied
  *     mj:0 0            energy counter; -1: unsupported
  *     mw:0 0            the energy counter also advances by this power, as a real one always does
  *     celsius:0 0       temperature
@@ -120,6 +122,8 @@ EXPORT int nvmlDeviceGetMigMode(struct gpu *g, unsigned *now, unsigned *planned)
 EXPORT int nvmlDeviceGetMaxMigDeviceCount(struct gpu *g, unsigned *ret);
 EXPORT int nvmlDeviceGetMigDeviceHandleByIndex(struct gpu *g, unsigned i, void **ret);
 
+EXPORT int nvmlDeviceGetProcessUtilization(struct gpu *g, void *ret, unsigned *n,
+                                           unsigned long long seen_us);
 EXPORT int nvmlDeviceGetTemperature(struct gpu *g, int sensor, unsigned *ret);
 EXPORT int nvmlDeviceGetP2PStatus(struct gpu *a, struct gpu *b, int what, int *status);
 EXPORT int nvmlDeviceGetTopologyCommonAncestor(struct gpu *a, struct gpu *b, int *level);
@@ -275,6 +279,38 @@ int nvmlDeviceGetComputeRunningProcesses_v2(struct gpu *g, unsigned *n, void *re
 int nvmlDeviceGetComputeRunningProcesses_v3(struct gpu *g, unsigned *n, void *ret)
 {
     return list_processes(g, n, ret, sizeof(struct process_info));
+}
+
+/* One sample for each process that has worked since `seen_us`. */
+int nvmlDeviceGetProcessUtilization(struct gpu *g, void *ret, unsigned *n,
+                                    unsigned long long seen_us)
+{
+    struct sample {
+        unsigned pid;
+        unsigned long long stamp_us;
+        unsigned compute, memory, encoder, decoder;
+    } *samples = ret;
+    if (g->slice >= 0 || !knob("samples", -1, 1))
+        return UNSUPPORTED;
+    if (!samples || *n < PROCESSES_MAX) { /* drivers ask for their whole buffer's size */
+        *n = PROCESSES_MAX;
+        return TOO_SMALL;
+    }
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    unsigned long long now_us = (unsigned long long)(now.tv_sec * 1000000LL + now.tv_nsec / 1000);
+    bool listed = machine_get() && !knob("hide_pids", -1, 0);
+    *n = 0;
+    for (int i = 0; listed && i < PROCESSES_MAX; i++) {
+        const struct process *p = &machine_get()->processes[i];
+        if (!machine_used_by(p, g->index) || p->worked_ns[g->index] / 1000 <= (int64_t)seen_us)
+            continue;
+        int pid = machine_pid(p);
+        samples[(*n)++] = (struct sample){.pid = (unsigned)pid,
+                                          .stamp_us = now_us,
+                                          .compute = (unsigned)knob("percent", pid, 50)};
+    }
+    return *n ? OK : NOT_FOUND;
 }
 
 int nvmlDeviceGetTotalEnergyConsumption(struct gpu *g, unsigned long long *ret)
