@@ -99,6 +99,7 @@ class Server:
         self.home = home = Path(cleanup.enter_context(folder))
         (home / "test").mkdir()
         self.env = {key: text for key, text in os.environ.items() if not key.startswith(("REITOS_", "JPY_"))}
+        self.env["REITOS_GATE_INHERIT"] = "off"  # in a cell, the gate would put its variables back
         self.env |= {"REITOS_DATA": str(home / "data"), "REITOS_PYTHON": sys.executable, "REITOS_PRELOAD": "",
                      "REITOS_MIRROR": "none", "REITOS_BROKER": "none", "REITOS_LEND_GPUS": "off",
                      "REITOS_SPARES": "0", "XDG_CONFIG_HOME": str(home), "IPYTHONDIR": str(home),

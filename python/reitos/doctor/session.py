@@ -53,6 +53,7 @@ class Session:
 
     def start(self, **extra: str) -> Child:
         env = {name: value for name, value in os.environ.items() if not name.startswith("REITOS_GATE_")}
+        env["REITOS_GATE_INHERIT"] = "off"  # in a cell, the gate would put them back
         return self.cleanup.enter_context(closing(Child(self.timeout, env | extra)))
 
     def start_target(self) -> Child:

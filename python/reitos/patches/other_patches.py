@@ -16,6 +16,8 @@ Patch("The handler of SIGTERM (C)",
 Patch("Write protection of large arrays, through userfaultfd (C)", "Finds the pages that a cell has changed.")
 Patch("The CUDA driver's entry points, through libreitos-gate.so (C)",
       "With shared GPUs, makes a call wait until the kernel holds a GPU.")
+Patch("The C library's calls that start programs, through libreitos-gate.so (C)",
+      "With shared GPUs, keeps child processes in the queue when LD_PRELOAD is replaced.")
 Patch("The C library's file and process calls, through libreitos-audit.so (C)",
       "Under reitos repeat and with a task cache, records what a cell or task reads and writes.")
 Patch("The C library's input and output, through libreitos-trace.so (C)",

@@ -20,7 +20,7 @@ static pthread_mutex_t request_lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool initialized, gated, has_context, host_memory_mapped, exiting, growing;
 static atomic_bool cancelled; /* an interrupt has made a call fail */
 static atomic_uint epoch, device_count, capture_queries;
-static GATE_THREAD_LOCAL bool copying, locking_staging, initializing, trimming, no_queue;
+static GATE_THREAD_LOCAL bool copying, locking_staging, trimming, no_queue;
 /* Constant once `device_count` is set. */
 static char home_devices[GATE_TEXT_MAX], initial_setting[GATE_TEXT_MAX];
 static bool had_setting;
@@ -53,13 +53,11 @@ static int init_on_devices(int (*init)(unsigned), unsigned flags, const char *le
     device_count = visible_map(setting, leased, mapped);
     if (setenv(VISIBLE_ENV, mapped, 1) < 0)
         return CUDA_ERROR_DEVICE_UNAVAILABLE;
-    initializing = true;
     int result = init(flags);
     if (result)
         device_count = 0;
     else
         device_cache_refresh();
-    initializing = false;
     if ((had_setting ? setenv(VISIBLE_ENV, initial_setting, 1) : unsetenv(VISIBLE_ENV)) < 0)
         client_report("cannot reset " VISIBLE_ENV);
     return result;
@@ -102,7 +100,7 @@ int client_init_driver(int (*init)(unsigned), unsigned flags)
 {
     if (reitos_gate_released())
         return 0; /* it has succeeded before, and a checkpointed driver may block */
-    if (initialized || initializing || !getenv(GATE_ENV_SOCKET))
+    if (initialized || !getenv(GATE_ENV_SOCKET))
         return init(flags);
     pthread_mutex_lock(&request_lock);
     int result = initialized ? init(flags) : register_and_init(init, flags);
@@ -192,7 +190,7 @@ static int request_memory(uint64_t bytes, bool driver_failed)
 
 int client_grow(uint64_t bytes, bool driver_failed)
 {
-    if (!client_page->metered || initializing)
+    if (!client_page->metered)
         return driver_failed ? CUDA_ERROR_OUT_OF_MEMORY : 0;
     pthread_mutex_lock(&request_lock);
     bool served_meanwhile = !driver_failed && client_page->credit >= bytes;
@@ -263,7 +261,7 @@ int client_admit(enum call_class kind, bool interruptible)
     if (kind >= CALL_STATELESS || (kind >= CALL_QUERY && !reitos_gate_released()) ||
         (kind == CALL_USE && gated && !has_context))
         return 0;
-    while (gated && !initializing && !may_use_gpu()) {
+    while (gated && !may_use_gpu()) {
         pthread_mutex_lock(&request_lock);
         int refusal = may_use_gpu() ? 0 : request_lease(interruptible);
         pthread_mutex_unlock(&request_lock);
@@ -276,6 +274,11 @@ int client_admit(enum call_class kind, bool interruptible)
     if (kind == CALL_MAP_HOST && !locking_staging)
         host_memory_mapped = true;
     return 0;
+}
+
+void client_note_host_mapping(void)
+{
+    host_memory_mapped = true;
 }
 
 bool client_off_gpu(void)

@@ -31,6 +31,7 @@ int client_grow(uint64_t bytes, bool driver_failed);
 bool client_is_growing(void);
 void client_note_error(int result);   /* reports those that invalidate the context to the shim */
 void client_note_capture_query(void); /* the gate has answered one in place of the driver */
+void client_note_host_mapping(void);  /* as a call of the class CALL_MAP_HOST does */
 void client_notify_changed(void);
 void client_become_trimmer(void); /* this thread's calls need residency only, and are not use */
 /* Whether the process has been moved, and if so to which GPU. */

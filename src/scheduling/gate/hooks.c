@@ -28,6 +28,7 @@ struct call {
 
 static atomic_uint thread_count;
 static GATE_THREAD_LOCAL unsigned thread_slot, call_serial;
+static GATE_THREAD_LOCAL bool is_inside_hook;
 
 /* Lock-free, so that a fork cannot leave the table locked. */
 void *hooks_wrap(const char *name, int cuda_version, void *real)
@@ -175,18 +176,26 @@ __attribute__((noinline)) static int dispatch_slowly(DRIVER_PARAMS, const struct
                         {a0, a1, a2, a3, a4, a5, a6, a7, a8, a9, a10, a11, a12, a13, a14, a15},
                         f0,
                         f1};
-    return failure ? finish_call(&call, &(struct meter_call){0}, failure) : run_call(&call);
+    is_inside_hook = true;
+    int result = failure ? finish_call(&call, &(struct meter_call){0}, failure) : run_call(&call);
+    is_inside_hook = false;
+    return result;
 }
 
 int hooks_dispatch(DRIVER_PARAMS, double slot)
 {
     const struct hook *hook = &hooks[(int)slot];
+    /* A driver that calls its own functions must not be admitted and counted a second time. */
+    if (is_inside_hook)
+        return ((driver_fn)hook->real)(DRIVER_ARGS);
     int result = 0;
     if (own_cache_retrying && hook->plain && hook->rule->kind == CALL_CREATE)
         own_cache_retrying = false;
     if (hook->plain && client_page->flags == GATE_FAST_PATH && !query_cache_deferred_context) {
         atomic_uint *mark = enter_driver();
+        is_inside_hook = true;
         result = ((driver_fn)hook->real)(DRIVER_ARGS);
+        is_inside_hook = false;
         leave_driver(mark);
         if (!result)
             return 0;

@@ -1,5 +1,6 @@
 /* Replaces dlsym, so that functions looked up in the driver or NVML come back hooked. */
 #include <dlfcn.h>
+#include <link.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -8,6 +9,9 @@
 #include "gate/meter.h"
 #include "gate/nvml_index.h"
 #include "gate/nvml_memory.h"
+
+#define DRIVER "libcuda.so"
+#define NVML "libnvidia-ml.so"
 
 dlsym_fn libc_dlsym(void)
 {
@@ -28,14 +32,27 @@ static bool is_in_library(const void *address, const char *name)
     return address && dladdr(address, &info) && strstr(info.dli_fname, name);
 }
 
+/* A driver's functions may be in a library of any name that it depends on. */
+static bool is_of_driver(void *handle, const void *symbol)
+{
+    struct link_map *library;
+    if (is_in_library(symbol, DRIVER))
+        return true;
+    return dlinfo(handle, RTLD_DI_LINKMAP, &library) == 0 && strstr(library->l_name, DRIVER);
+}
+
 __attribute__((noinline)) static void *find_and_wrap(void *handle, const char *name,
                                                      const void *caller)
 {
     void *symbol = libc_dlsym()(handle, name);
+    if (!symbol)
+        return NULL;
+    /* These may only forward to a second library, as is reported of WSL2. */
+    if (is_in_library(caller, DRIVER) || is_in_library(caller, NVML))
+        return symbol;
     if (name[0] == 'n')
-        return symbol ? nvml_memory_wrap(handle, name, nvml_index_wrap(handle, name, symbol))
-                      : NULL;
-    if (!is_in_library(symbol, "libcuda.so"))
+        return nvml_memory_wrap(handle, name, nvml_index_wrap(handle, name, symbol));
+    if (!is_of_driver(handle, symbol))
         return symbol;
     /* NCCL has its own copy of the runtime, which finds the driver when NCCL is first used. */
     if (is_in_library(caller, "libnccl.so"))

@@ -5,6 +5,7 @@
 
 #include "gate/client.h"
 #include "gate/hooks.h"
+#include "gate/pools.h"
 
 /* From cuda.h. */
 #define PITCH_ALIGNMENT 512
@@ -14,6 +15,7 @@
 #define CAPTURE_INVALIDATED 901
 #define CAPTURE_UNJOINED 904
 
+/* The start of both CUmemAllocationProp and CUmemPoolProps. */
 struct allocation_properties {
     int type, handle_types, location_type;
 };
@@ -29,10 +31,11 @@ struct array_3d_descriptor {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct books {
     struct ledger ledger;
+    struct pools pools;
     uint64_t reserved; /* by calls in progress */
     /* Hazards count from the start of a call, so that no checkpoint begins during it. */
     unsigned managed_calls, sharing_calls;
-    bool shared, nccl;
+    bool shared, nccl, has_managed_variable;
     const void *primary[GATE_DEVICES_MAX];
 } books;
 static atomic_int captures;
@@ -122,7 +125,9 @@ static bool take_credit(uint64_t bytes)
 static void publish_hazards(void)
 {
     unsigned hazards = books.nccl ? GATE_HAZARD_NCCL : 0;
-    if (books.managed_calls || books.ledger.managed)
+    if (books.managed_calls || books.ledger.managed || books.has_managed_variable)
+        hazards |= GATE_HAZARD_MANAGED;
+    if (pools_may_hold_managed(&books.pools))
         hazards |= GATE_HAZARD_MANAGED;
     if (books.sharing_calls || books.shared)
         hazards |= GATE_HAZARD_IPC;
@@ -140,6 +145,77 @@ static void publish_allocated(void)
         client_page->credit += before - now;
     else if (!take_credit(now - before))
         client_page->credit = 0;
+}
+
+/* ---- pools; the caller holds the lock ---- */
+
+static void classify_pool_allocation(struct meter_call *call)
+{
+    const struct pool *pool = pools_find(&books.pools, call->args[2]);
+    if (!pool) {
+        call->effect = EFFECT_ALLOC_POOLED;
+        return;
+    }
+    call->on_host = true;
+    call->is_managed = pool->is_managed;
+    client_note_host_mapping();
+}
+
+static void record_pool_allocation(const struct meter_call *call)
+{
+    struct pool *pool = pools_find(&books.pools, call->args[2]);
+    if (pool)
+        pool->has_memory = true;
+    if (call->is_managed) /* it outlives the context, and the pool's handle */
+        ledger_add(&books.ledger, LEDGER_MANAGED, output(call, 0), word(call, 1), NULL);
+}
+
+static void record_pool_selection(const void *handle)
+{
+    struct pool *pool = pools_find(&books.pools, handle);
+    if (!pool)
+        return;
+    pool->is_current = true;
+    client_note_host_mapping();
+}
+
+static void record_pool_trim(const void *handle, uint64_t keep_bytes)
+{
+    struct pool *pool = pools_find(&books.pools, handle);
+    if (!pool)
+        ledger_trim_pools(&books.ledger, keep_bytes);
+    else if (!keep_bytes && !books.ledger.managed)
+        pool->has_memory = false;
+}
+
+static void record_pool_change(const struct meter_call *call)
+{
+    void *const *args = call->args;
+    const struct allocation_properties *properties = args[1];
+    const int *location_type = args[1];
+    switch (call->effect) {
+    case EFFECT_CREATE_POOL:
+        return pools_note(&books.pools, *(void **)args[0], properties->type,
+                          properties->location_type);
+    case EFFECT_FIND_POOL:
+        return pools_note(&books.pools, *(void **)args[0], (int)word(call, 2),
+                          location_type ? *location_type : 0);
+    case EFFECT_ALLOC_FROM_POOL:
+        return record_pool_allocation(call);
+    case EFFECT_SELECT_POOL:
+        return record_pool_selection(args[1]);
+    case EFFECT_CONFIGURE_POOL:
+        if ((int)word(call, 1) == POOL_RELEASE_THRESHOLD && !pools_find(&books.pools, args[0]))
+            books.ledger.pool_threshold = output(call, 2);
+        return ledger_trim_pools(&books.ledger, books.ledger.pool_threshold);
+    case EFFECT_TRIM_POOL:
+        return record_pool_trim(args[0], word(call, 1));
+    case EFFECT_DESTROY_POOL:
+        record_pool_trim(args[0], 0);
+        return pools_remove(&books.pools, args[0]);
+    default:
+        return;
+    }
 }
 
 /* ---- calls ---- */
@@ -168,8 +244,11 @@ bool meter_begin(struct meter_call *call)
         const struct allocation_properties *properties = call->args[2];
         call->on_host = !properties || properties->location_type != LOCATION_TYPE_DEVICE;
     }
-    call->demand = requested_bytes(call);
+    call->is_managed = call->effect == EFFECT_ALLOC_MANAGED;
     pthread_mutex_lock(&lock);
+    if (call->effect == EFFECT_ALLOC_FROM_POOL)
+        classify_pool_allocation(call);
+    call->demand = requested_bytes(call);
     uint64_t cached = call->effect == EFFECT_ALLOC_POOLED ? books.ledger.pool_cached : 0;
     call->demand -= cached < call->demand ? cached : call->demand;
     bool metered = client_page->metered;
@@ -178,7 +257,7 @@ bool meter_begin(struct meter_call *call)
         call->reserved = metered ? call->demand : 0;
         books.reserved += call->reserved;
         client_page->allocated += call->reserved;
-        books.managed_calls += call->effect == EFFECT_ALLOC_MANAGED;
+        books.managed_calls += call->is_managed;
         books.sharing_calls += call->effect == EFFECT_SHARE;
         call->freeing = detach_freed(call);
         publish_hazards();
@@ -237,14 +316,9 @@ static void record_change(const struct meter_call *call)
         return ledger_map(l, word(call, 0), word(call, 1), word(call, 3));
     case EFFECT_RETAIN_HANDLE:
         return ledger_retain(l, output(call, 0), word(call, 1));
-    case EFFECT_CONFIGURE_POOL:
-        if ((int)word(call, 1) == POOL_RELEASE_THRESHOLD)
-            l->pool_threshold = output(call, 2);
-        return ledger_trim_pools(l, l->pool_threshold);
-    case EFFECT_TRIM_POOL:
-        return ledger_trim_pools(l, word(call, 1));
-    case EFFECT_DESTROY_POOL:
-        return ledger_trim_pools(l, 0);
+    case EFFECT_FIND_MANAGED:
+        books.has_managed_variable = true;
+        return client_note_host_mapping();
     case EFFECT_RETAIN_PRIMARY:
         books.primary[(unsigned)word(call, 1) % GATE_DEVICES_MAX] = *(void **)call->args[0];
         return;
@@ -281,7 +355,7 @@ void meter_end(struct meter_call *call, int result)
         call->effect = EFFECT_RESET_PRIMARY;
     pthread_mutex_lock(&lock);
     books.reserved -= call->reserved;
-    books.managed_calls -= call->effect == EFFECT_ALLOC_MANAGED;
+    books.managed_calls -= call->is_managed;
     books.sharing_calls -= call->effect == EFFECT_SHARE;
     if (result) {
         ledger_reattach(&books.ledger, call->freeing);
@@ -289,6 +363,7 @@ void meter_end(struct meter_call *call, int result)
         ledger_drop(&books.ledger, call->freeing);
         record_allocation(call, context);
         record_change(call);
+        record_pool_change(call);
     }
     publish_allocated();
     publish_hazards();

@@ -16,6 +16,7 @@ struct meter_call {
     uint64_t demand;              /* bytes by which the call increases `allocated` */
     uint64_t reserved;            /* how many of them meter_begin() has counted */
     bool on_host;                 /* it allocates no device memory after all */
+    bool is_managed;              /* it allocates managed memory */
     struct ledger_entry *freeing; /* what the call will free */
 };
 

@@ -6,6 +6,7 @@ from mock_shim import CANCEL, CHANGED, DENIED, DRIVER_FAILED, GRANTED, GROW, INT
 from mock_shim import mock_shim as mock_shim
 
 FREE = "call('cuMemFree_v2', c.c_uint64(p))"
+FROM_POOL = "call('cuMemAllocFromPoolAsync', c.byref(p := c.c_uint64()), c.c_size_t(1 << 20), pool, None)"
 MEMORY = """call('cuMemGetInfo_v2', c.byref(free := c.c_size_t()), c.byref(total := c.c_size_t()))
 free.value >> 20, total.value >> 20"""
 
@@ -119,6 +120,34 @@ def test_managed_memory_is_a_hazard_until_it_is_freed(mock_shim):
     assert (shim.page.hazards, accounts(shim)) == (1, (0, 0))
     shim.run(FREE)
     assert shim.page.hazards == 0
+
+
+@pytest.mark.parametrize("source", [
+    "'cuMemGetDefaultMemPool', c.byref(pool), (c.c_int * 2)({location}), {type}",
+    "'cuMemGetMemPool', c.byref(pool), (c.c_int * 2)({location}), {type}",
+    "'cuMemPoolCreate', c.byref(pool), (c.c_int * 22)({type}, 0, {location})"])
+@pytest.mark.parametrize(("allocation_type", "location", "hazards", "mib"), [
+    pytest.param(2, 1, 1, 0, id="managed"), pytest.param(1, 2, 0, 0, id="host"),
+    pytest.param(1, 1, 0, 1, id="device")])
+def test_pool_is_counted_by_its_type(mock_shim, source, allocation_type, location, hazards, mib):
+    shim = mock_shim().create_context(metered=1, credit=mib * MIB)
+    shim.run(f"pool = c.c_void_p(); call({source.format(type=allocation_type, location=location)})")
+    assert shim.page.hazards == 0
+    assert shim.run(FROM_POOL) == "None"
+    assert (shim.page.hazards, accounts(shim)) == (hazards, (mib, 0))
+    assert shim.run("c.CDLL(None).reitos_gate_host_memory_mapped()") == str(1 - mib)
+    shim.run("call('cuMemPoolTrimTo', pool, None); call('cuMemFreeAsync', p, None)")
+    assert shim.page.hazards == hazards  # the pool may keep the memory
+    shim.run("call('cuMemPoolTrimTo', pool, None)")
+    assert (shim.page.hazards, accounts(shim)) == (0, (0, mib))
+
+
+def test_managed_memory_outlives_its_pool(mock_shim):
+    shim = mock_shim().create_context()
+    shim.run("call('cuMemPoolCreate', c.byref(pool := c.c_void_p()), (c.c_int * 22)(2, 0, 1))")
+    for code, hazards in [("call('cuDeviceSetMemPool', 0, pool)", 1), (FROM_POOL, 1),
+                          ("call('cuMemPoolDestroy', pool)", 1), ("free(p.value)", 0)]:
+        assert (shim.run(code), shim.page.hazards) == ("None", hazards)
 
 
 def test_shared_memory_is_a_hazard(mock_shim):

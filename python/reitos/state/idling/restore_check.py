@@ -59,6 +59,8 @@ def scratch_environment(folder: str) -> dict[str, str]:
     libraries = re.findall("[^: ]+", env.pop("LD_PRELOAD", ""))
     if preload := [path for path in libraries if "libreitos-gate" not in path]:
         env["LD_PRELOAD"] = ":".join(preload)
+    if "REITOS_GATE_SOCKET" in os.environ:
+        env["REITOS_GATE_INHERIT"] = "off"  # or the gate would put itself back
     return {**env, **NO_GPU, "TMPDIR": folder, "PYTHONDONTWRITEBYTECODE": "1"}
 
 
