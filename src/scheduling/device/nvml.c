@@ -4,6 +4,7 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -13,6 +14,7 @@
 
 #define LIBRARY "libnvidia-ml.so.1"
 #define PIDS_MAX 65536
+#define SAMPLE_PERIOD_MAX_NS 1000000000 /* the driver's; it depends on the GPU */
 
 /* Return codes and structures of the library, as far as they are used here. */
 enum { NVML_OK = 0, NVML_UNSUPPORTED = 3, NVML_NO_PERMISSION = 4, NVML_TOO_SMALL = 7 };
@@ -32,6 +34,11 @@ struct process_info {
     unsigned pid;
     unsigned long long memory;
     unsigned gpu_instance, compute_instance;
+};
+struct process_sample {
+    unsigned pid;
+    unsigned long long stamp;
+    unsigned compute, memory, encoder, decoder; /* per cent */
 };
 struct utilization {
     unsigned gpu, memory; /* per cent */
@@ -53,6 +60,8 @@ enum { P2P_NVLINK = 2, P2P_OK = 0, SAME_PROCESSOR = 40 }; /* the last: or even n
     X(utilization, "nvmlDeviceGetUtilizationRates", NULL, (gpu_handle, struct utilization *))     \
     X(processes, "nvmlDeviceGetComputeRunningProcesses_v2",                                       \
       "nvmlDeviceGetComputeRunningProcesses_v3", (gpu_handle, unsigned *, struct process_info *)) \
+    X(samples, "nvmlDeviceGetProcessUtilization", NULL,                                           \
+      (gpu_handle, struct process_sample *, unsigned *, unsigned long long))                      \
     X(energy, "nvmlDeviceGetTotalEnergyConsumption", NULL, (gpu_handle, unsigned long long *))    \
     X(limit, "nvmlDeviceGetEnforcedPowerLimit", NULL, (gpu_handle, unsigned *))                   \
     X(temperature, "nvmlDeviceGetTemperature", NULL, (gpu_handle, int, unsigned *))               \
@@ -83,6 +92,9 @@ struct gpu {
     struct nvml_gpu fresh, shown;
     struct nvml_process *processes;
     uint32_t processes_max;
+    struct nvml_sample *samples;
+    uint64_t sample_stamp; /* of the newest, by the driver's clock */
+    uint64_t sampled_ns;   /* when they were read; 0 before the first attempt */
 };
 
 struct nvml {
@@ -95,6 +107,7 @@ struct nvml {
     struct gpu gpus[DEVICE_MAX];
     size_t found, n; /* the latter: once the listing has ended */
     char fault[128];
+    bool samples_processes;
 };
 
 /* ---- threads ---- */
@@ -106,8 +119,10 @@ static void unref(struct nvml *n)
     uv_mutex_unlock(&n->lock);
     if (!last)
         return;
-    for (size_t i = 0; i < n->found; i++)
+    for (size_t i = 0; i < n->found; i++) {
         free(n->gpus[i].processes);
+        free(n->gpus[i].samples);
+    }
     uv_cond_destroy(&n->told);
     uv_mutex_destroy(&n->lock);
     free(n);
@@ -259,6 +274,44 @@ static void read_processes(const struct calls *f, struct gpu *g)
     g->fresh.processes = g->processes;
 }
 
+/* Returns how many samples in `ret` are newer than the last ones. The caller frees the list. */
+static unsigned fetch_samples(const struct calls *f, const struct gpu *g,
+                              struct process_sample **ret)
+{
+    unsigned room = 0;
+    int r = f->samples ? f->samples(g->handle, NULL, &room, g->sample_stamp) : NVML_UNSUPPORTED;
+    if (r != NVML_TOO_SMALL || room > PIDS_MAX)
+        return 0;
+    room += 16; /* more processes may start meanwhile */
+    unsigned count = room;
+    *ret = xcalloc(room, sizeof **ret);
+    if (f->samples(g->handle, *ret, &count, g->sample_stamp) != NVML_OK)
+        return 0;
+    return MIN(count, room);
+}
+
+static void read_samples(const struct calls *f, struct gpu *g)
+{
+    autofree struct process_sample *list = NULL;
+    unsigned count = fetch_samples(f, g, &list);
+    bool is_first = !g->sampled_ns; /* that answer covers the time before the caller started */
+    if (!count && uv_hrtime() - g->sampled_ns < SAMPLE_PERIOD_MAX_NS)
+        return;
+    g->sampled_ns = uv_hrtime();
+    g->samples = xrealloc(g->samples, (count + 1) * sizeof *g->samples);
+    g->fresh.samples = g->samples;
+    g->fresh.nsamples = 0;
+    for (unsigned i = 0; i < count; i++) {
+        const struct process_sample *s = &list[i];
+        unsigned percent = MAX(s->compute, MAX(s->encoder, s->decoder));
+        if (!s->pid || percent > 100) /* some drivers count entries that they have not filled */
+            continue;
+        g->sample_stamp = MAX(g->sample_stamp, s->stamp);
+        if (!is_first)
+            g->samples[g->fresh.nsamples++] = (struct nvml_sample){s->pid, percent};
+    }
+}
+
 /* What a MIG instance draws is its part of the whole by memory. */
 static uint64_t energy_of(const struct calls *f, const struct gpu *g)
 {
@@ -299,6 +352,8 @@ static void read_gpu(struct errand *a)
         memory_of(f, g->handle, &after) == NVML_OK && after.memory_used == d->memory_used;
     d->celsius = f->temperature && f->temperature(g->whole, 0, &v) == NVML_OK ? v : 0;
     d->max_watts = f->limit && f->limit(g->whole, &v) == NVML_OK ? v / 1000 : 0;
+    if (a->lib->samples_processes)
+        read_samples(f, g);
     read_energy(a);
 }
 
@@ -450,6 +505,11 @@ void nvml_close(struct nvml *n)
         errands_wait(n);
     }
     unref(n);
+}
+
+void nvml_sample_processes(struct nvml *n)
+{
+    n->samples_processes = true;
 }
 
 size_t nvml_refresh(struct nvml *n, bool all)

@@ -14,6 +14,11 @@ struct nvml_process {
     uint64_t bytes; /* UINT64_MAX: not known */
 };
 
+struct nvml_sample {
+    uint32_t pid;
+    uint32_t percent; /* of the time in which the process kept a part of the GPU busy */
+};
+
 struct nvml_gpu {
     struct device device; /* but for `own` and `foreign` */
     uint32_t index; /* of the GPU, in the order of PCI addresses; the same for its MIG instances */
@@ -21,13 +26,18 @@ struct nvml_gpu {
     const struct nvml_process *processes;
     uint32_t nprocesses;
     bool steady; /* `memory_used` did not change while they were listed */
+    /* After nvml_sample_processes(): who has worked since the previous refresh or, if that was very
+     * recent, in the driver's last sampling period. Valid like `processes`. */
+    const struct nvml_sample *samples;
+    uint32_t nsamples;
 };
 
 struct nvml;
 /* `path` NULL: where the dynamic linker finds it. ERR_NOT_FOUND: there is none. ERR_UNSUPPORTED: it
  * lacks a function that is needed. */
 int nvml_open(const char *path, struct nvml **ret, struct err *e) WARN_UNUSED;
-void nvml_close(struct nvml *n); /* NULL-safe */
+void nvml_close(struct nvml *n);            /* NULL-safe */
+void nvml_sample_processes(struct nvml *n); /* only before the first refresh */
 /* `all` or only what devices_refresh_energy() promises. Returns how many GPUs and MIG instances are
  * known: 0 until the driver has answered for the first time, then always the same. */
 size_t nvml_refresh(struct nvml *n, bool all);

@@ -1,6 +1,7 @@
 footprint_deps = [device, proc]
 footprint_lib = static_library('footprint',
   'claim.c',
+  'driver_watch.c',
   'gpu_meter.c',
   'sampler.c',
   'tally.c',

@@ -15,6 +15,7 @@
 #include "device/footprint_log.h"
 #include "device/meter.h"
 #include "footprint/claim.h"
+#include "footprint/driver_watch.h"
 #include "footprint/gpu_meter.h"
 #include "footprint/tally.h"
 #include "footprint/tree_meter.h"
@@ -37,8 +38,9 @@ struct track {
     struct list link;
     char *claim;
     struct tree_meter tree;
+    struct driver_watch driver;
     struct tally tally;
-    int64_t own_us, surveyed_us;
+    int64_t own_us, surveyed_us, watched_us;
     enum sampler_gpus gpus;
     pid_t leased;
     int64_t leased_us; /* the CPU time of that process and its descendants, unless it is the root */
@@ -124,13 +126,14 @@ static bool sample(struct track *t, int64_t now_us, int64_t own_total_us)
     return is_there;
 }
 
-/* It may be anybody's, so it is only noted, with the first cell or script that is running. */
+/* It may be anybody's, so it is only noted, with the first running cell or script that has the
+ * driver. */
 static void note_unidentified(struct sampler *s, double joules)
 {
     list_foreach(it, &s->tracks)
     {
         struct track *t = container_of(it, struct track, link);
-        if (t->gpus == SAMPLER_GPUS_METERED && t->tally.activity.run) {
+        if (t->gpus == SAMPLER_GPUS_METERED && t->driver.user && t->tally.activity.run) {
             tally_add(&t->tally, t->tally.now_us, 0,
                       (struct footprint_amounts){.gpu_unidentified_j = joules});
             return;
@@ -158,11 +161,32 @@ static void give_gpu_energy(void *arg, pid_t pid, double joules, bool measured)
     }
 }
 
+static enum gpu_user_state find_state(void *arg, pid_t pid)
+{
+    const struct sampler *s = arg;
+    list_foreach(it, &s->tracks)
+    {
+        const struct track *t = container_of(it, struct track, link);
+        if (tree_meter_has(&t->tree, pid))
+            return t->tally.activity.run ? GPU_USER_RUNNING : GPU_USER_IDLE;
+    }
+    return GPU_USER_UNKNOWN;
+}
+
+static void watch_driver(struct track *t)
+{
+    if (t->gpus == SAMPLER_GPUS_LEASED || t->surveyed_us - t->watched_us < GPUS_EVERY_US)
+        return;
+    t->watched_us = t->surveyed_us;
+    driver_watch_update(&t->driver, &t->tree);
+}
+
 static bool needs_driver(const struct sampler *s)
 {
     list_foreach(it, &s->tracks)
     {
-        if (container_of(it, struct track, link)->gpus != SAMPLER_GPUS_LEASED)
+        const struct track *t = container_of(it, struct track, link);
+        if (t->gpus != SAMPLER_GPUS_LEASED && t->driver.user)
             return true;
     }
     return false;
@@ -170,16 +194,17 @@ static bool needs_driver(const struct sampler *s)
 
 static void read_gpus(struct sampler *s)
 {
-    if (!needs_driver(s)) { /* the scheduler must be able to reload the library */
+    static const struct gpu_meter_ops ops = {.state_of = find_state, .give = give_gpu_energy};
+    if (!needs_driver(s)) { /* a GPU can then sleep, and the scheduler can reload the library */
         gpu_meter_close(STEAL(s->gpus));
         return;
     }
     if (!s->gpus && !s->lacks_driver)
-        s->gpus = gpu_meter_open();
+        s->gpus = gpu_meter_open(&ops, s);
     s->lacks_driver = !s->gpus;
     if (!s->gpus || sys.mono_us() - s->gpus_read_us < GPUS_EVERY_US)
         return;
-    gpu_meter_read(s->gpus, give_gpu_energy, s);
+    gpu_meter_read(s->gpus);
     s->gpus_read_us = sys.mono_us();
     list_foreach(it, &s->tracks)
     {
@@ -237,6 +262,7 @@ static void apply_event(struct sampler *s, struct event *event)
     if (!t)
         t = add_track(s, event);
     sample(t, event->now_us, event->own_us);
+    watch_driver(t);
     read_gpus(s);
     if (event->has_exited) {
         remove_track(t);
@@ -262,12 +288,13 @@ static int64_t sample_tracks(struct sampler *s, int64_t now_us, bool all)
                 remove_track(t);
                 continue;
             }
+            watch_driver(t);
             read_gpus(s);
             tally_write_if_due(&t->tally);
         }
         next_us = MIN(next_us, tally_next_sample_us(&t->tally));
     }
-    if (list_empty(&s->tracks))
+    if (!needs_driver(s))
         gpu_meter_close(STEAL(s->gpus));
     return next_us;
 }

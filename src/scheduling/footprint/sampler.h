@@ -6,7 +6,8 @@
  *     sampler_free(s);
  *
  * The owner reports whenever a process starts or stops a cell, which costs it two clock readings.
- * The thread reads /proc and the GPUs then and in between, and writes the footprint log.
+ * The thread reads /proc and the GPUs then and in between, and writes the footprint log. It
+ * leaves the GPUs alone while none of its processes has loaded the CUDA driver.
  *
  * A slow disk or driver delays only the thread. If its queue fills, reports are dropped, and their
  * consumption goes to the wrong cell. What cannot be written waits for a later record of its

@@ -10,6 +10,7 @@ import pytest
 from cli import Cli, code
 from cuda_double import CudaDouble
 from daemon import BUILD, VENV, Daemon
+from gpu_lab import GpuLab
 from live_notebook import Notebook
 from plain_kernel import LOAD, Machine
 from waiting import DEADLINE, wait_until
@@ -121,7 +122,15 @@ def test_gpu_without_sharing_is_metered_and_split(daemon_factory, tmp_path):
     double = CudaDouble(tmp_path, gpus=2, nvml={"mw:0": 200_000, "mj:1": -1, "busy:1": 100})
     nb = Notebook(daemon_factory(python=PYTHON, spares=0, preload="", grace=0, env=double.env))
     pid = nb.pid()
-    assert run_and_report(nb, "import time; time.sleep(0.3)", "no-gpu")["kwh_gpu"] == 0
+    assert run_and_report(nb, "import time; time.sleep(0.3)", "no-gpu")["kwh_gpu_unidentified"] == 0
+    shim = pid
+    while Path(f"/proc/{shim}/comm").read_text() != "reitos-shim\n":
+        shim = int(Path(f"/proc/{shim}/stat").read_text().rpartition(")")[2].split()[1])
+    shim_maps = Path(f"/proc/{shim}/maps")
+    assert "libnvidia-ml" not in shim_maps.read_text()
+    load = "import ctypes; ctypes.CDLL('libcuda.so.1'); time.sleep(0.3)"
+    assert run_and_report(nb, load, "driver")["kwh_gpu"] == 0
+    assert "libnvidia-ml" in shim_maps.read_text()
     double.set(nvml={"pids:0": f"{pid} {os.getpid()}"})
     row = run_and_report(nb, "time.sleep(1)", "half")
     assert row["kwh_measured"] == row["kwh_gpu"]
@@ -133,6 +142,22 @@ def test_gpu_without_sharing_is_metered_and_split(daemon_factory, tmp_path):
     row = run_and_report(nb, "time.sleep(0.5)", "hidden")
     assert row["kwh_gpu_unidentified"] > row["kwh_gpu"] == 0
     assert "Not included: " in nb.text("%reitos usage")
+
+
+@pytest.mark.parametrize("has_samples", [True, False])
+def test_gpu_energy_goes_to_the_notebook_that_works(request, tmp_path, has_samples):
+    nvml = {"mw:0": 300_000, "busy:0": 100, "samples": int(has_samples)}
+    lab = GpuLab(tmp_path, lend_gpus=False, knobs={"nvml": nvml}, grace=0)
+    request.addfinalizer(lab.close)
+    neighbour = lab.notebook("cu.put(b'x', 100)")
+    work = "for _ in range({}): cu.get(p); time.sleep(0.01)"
+    worker = lab.notebook("p = cu.put(b'work')")
+    if has_samples:  # only they can tell that this cell does not use the GPU
+        neighbour.start_blocked()
+    run_and_report(worker, work.format(30), "warm-up")
+    row = run_and_report(worker, work.format(150), "work")
+    assert row["kwh_gpu"] * JOULES_PER_KWH / row["run_seconds"] > 190
+    assert (row["kwh_measured"] > 0) == has_samples
 
 
 @pytest.mark.parametrize("words", [["job.py"], ["--resume", "job.py"], ["--resume", "--", "sh", "job.sh"]])
