@@ -9,6 +9,7 @@ from typing import Any
 
 from . import assumptions, driver, handovers, pytorch
 from .child import CallError, CallTimeout, Child
+from .measurements import check_energy
 from .scheduler import Scheduler
 from .session import CORRUPTED, DOUBLE, FALLBACK, Result, Session, Skipped, require, run_steps
 
@@ -206,4 +207,4 @@ CHECKS = {"driver": check_driver, "init": check_init, "checkpoint": check_checkp
           "selftest": assumptions.check_contextless, "sharing": assumptions.check_sharing,
           "memory": assumptions.check_memory, "moves": assumptions.check_moves,
           "kill": assumptions.check_killed_caller, "trap": assumptions.check_fatal_error,
-          "helper": handovers.check_helper, "notebooks": handovers.check_notebooks}
+          "energy": check_energy, "helper": handovers.check_helper, "notebooks": handovers.check_notebooks}

@@ -27,6 +27,7 @@ ASSUMPTIONS = (
     ("A process can move without a context, and a later restore keeps it on its new GPU", "moves"),
     ("Calls wait for a stopped process", "kill"),
     ("A trap instruction invalidates the context with error 719", "trap"),
+    ("NVML reports the utilization of each working process under its own ID", "energy"),
     ("Reserving, creating and mapping virtual memory needs no current context", None),
     ("A checkpoint of an invalid context returns that context's error", None),
     ("A checkpoint of a dead process, or before cuInit, returns CUDA_ERROR_NOT_INITIALIZED", None),

@@ -15,6 +15,7 @@ from typing import Any
 
 from . import driver, pytorch, workloads
 from .child import CallError, ProbeError
+from .measurements import check_locking
 from .ranks import check_ranks
 from .server import Notebook, Server
 from .session import DOUBLE, Result, Session, Skipped, require
@@ -187,4 +188,5 @@ def check_speed(session: Session) -> Result:
 
 CHECKS = {"device": check_device, "training": check_training, "digest": check_digest, "speed": check_speed,
           "expandable": check_expandable, "async": check_asynchronous, "compile": check_compiled,
-          "graph": check_graph, "quantized": check_quantized, "assert": check_assert, "ranks": check_ranks}
+          "graph": check_graph, "quantized": check_quantized, "assert": check_assert, "ranks": check_ranks,
+          "locking": check_locking}

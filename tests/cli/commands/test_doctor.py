@@ -52,9 +52,18 @@ def test_no_gpu_or_no_driver(cli):
     assert checks["checkpoint"]["status"] == "skipped"
 
 
+def test_page_locking_and_energy(cli):
+    attach_gpus(cli, nvml={"mw:0": 100_000})
+    checks = doctor(cli, "--check", "locking", "--check", "energy")
+    assert checks["locking"]["details"].keys() == {"pageable_gib_s", "locked_gib_s"}
+    assert checks["locking"]["status"] == checks["energy"]["status"] == "ok"
+    cli.env["CUDA_DOUBLE_LOCK_FAULT"] = "register"
+    assert doctor(cli, "--check", "locking")["locking"]["status"] == "warning"
+
+
 @pytest.mark.extended
 def test_two_gpus_without_pytorch(cli):
-    cuda = attach_gpus(cli, gpus=3, context_mib=5, queries_block=False, restore_ms=10)
+    cuda = attach_gpus(cli, gpus=3, context_mib=5, queries_block=False, restore_ms=10, nvml={"mw:2": 100_000})
     cli.env["CUDA_VISIBLE_DEVICES"] = "2,1"
     (cli.work / "json.py").write_text("raise SystemExit('imported from the working directory')")
     subprocess.run(["python3", "-m", "venv", "--without-pip", cli.work / "empty"], check=True)
@@ -99,6 +108,7 @@ def test_call_that_blocks_outside_the_gate_is_reported(cli):
         ("moves", {"moves": "ignored"}, "warning", "after a move without a context, the process reports"),
         ("moves", {"moves": "refused"}, "warning", "a move without a context failed"),
         ("moves", {"stale_bus_id": True}, "warning", "PCI address"),
+        ("energy", {"nvml": {"samples": 0, "mj:0": -1}}, "warning", "energy; the driver reports no"),
         ("driver", {"cuda_version": 12090}, "warning", "CUDA 12.9")])])
 def test_wrong_assumptions(cli, name, knobs, status, message):
     attach_gpus(cli, gpus=2, **knobs)

@@ -32,6 +32,7 @@ def check(fault, is_held):
         stream.read()
     area = sender.staging_area()
     _state.release_staging()
+    cu.free(address)
     mapped = open('/proc/self/smaps').read().count(' wf ')
     print(received == data, area.is_held, mapped, ctypes.CDLL(None).reitos_gate_host_memory_mapped())"""
 
@@ -55,5 +56,26 @@ def test_each_read_locks_held_pages_or_falls_back(lab, fault, is_held, calls, ex
         assert nb.text(f"check({fault!r}, {is_held})").strip() == expected
         made = [name.removeprefix("cuMemHost") for name in lab.cuda.calls(nb.pid()) if "cuMemHost" in name]
         assert made == calls
+    finally:
+        lab.stop_kernels()
+
+
+# A clock on which a read takes one second, or `seconds` if it is locked. The first read is an outlier.
+CLOCK = """from reitos.state.pytorch import page_locks
+def readings(seconds):
+    yield from (0, 100)
+    while True:
+        yield 0
+        yield seconds if page_locks._comparison.should_lock else 1
+page_locks.perf_counter = readings({seconds}).__next__"""
+
+
+@pytest.mark.parametrize(("seconds", "locked_reads"),
+                         [pytest.param(0.5, 8, marks=pytest.mark.extended), (2, 6)])
+def test_later_reads_take_the_faster_way(lab, seconds, locked_reads):
+    try:
+        nb = lab.notebook(SETUP, CLOCK.format(seconds=seconds))
+        assert nb.text("for _ in range(7): check('', True)").splitlines() == ["True True 0 0"] * 7
+        assert lab.cuda.calls(nb.pid()).count("cuMemHostRegister_v2") == locked_reads
     finally:
         lab.stop_kernels()

@@ -5,6 +5,9 @@ on the saving thread, after the barrier has found no graph capture, and while th
 left when the area is resized or gives way to the notebook. Only held pages are locked, which Linux does not
 reclaim and forks do not inherit (reitos_state/staging.h).
 
+Locking and unlocking can cost more than they gain, depending on the host. A process therefore times its first
+reads in both ways, and keeps the faster.
+
 After any error this process reads into pageable memory. Pages that cannot be unlocked stay mapped for good.
 """
 
@@ -15,6 +18,7 @@ import ctypes
 import mmap
 import os
 from collections.abc import Iterator
+from time import perf_counter
 
 from reitos.resources import gate
 from reitos.state.common import cuda_driver
@@ -22,7 +26,33 @@ from reitos.state.pytorch.device_digest import fell_back
 
 BYTES_MIN = 4 << 20  # a shorter read is unlikely to repay two more calls
 PORTABLE = 1  # CU_MEMHOSTREGISTER_PORTABLE: the data may be on another GPU than the current context
+# Whether each timed read is locked. Pairs, so that tensors of alternating sizes are read in both ways.
+TRIALS = (True, True, False, False) * 3
 
+
+class Comparison:
+    """Decides from the times of the first reads whether to lock."""
+
+    def __init__(self) -> None:
+        self.should_lock = TRIALS[0]
+        self._costs: list[float] = []  # seconds per byte, in the order of TRIALS
+
+    def record(self, size: int, seconds: float) -> None:
+        """Notes a read that has followed `should_lock`, and sets that for the next one."""
+        if len(self._costs) == len(TRIALS):
+            return
+        self._costs.append(seconds / size)
+        if len(self._costs) < len(TRIALS):
+            self.should_lock = TRIALS[len(self._costs)]
+        else:
+            self.should_lock = self._median_cost(True) < self._median_cost(False)
+
+    def _median_cost(self, locks: bool) -> float:
+        costs = sorted(cost for cost, trial in zip(self._costs, TRIALS, strict=True) if trial == locks)
+        return costs[len(costs) // 2]
+
+
+_comparison = Comparison()
 _has_failed = False
 
 
@@ -45,8 +75,11 @@ def _call(function: str, *arguments: object) -> bool:
     return True
 
 
-def _lock(target: memoryview) -> int | None:
-    """Returns the address of the first locked page."""
+def _reserve_pages(target: memoryview) -> tuple[int, int] | None:
+    """Returns the address and size of the pages to lock, which stay in place until unlock_staging().
+
+    Returns None if this read cannot be locked.
+    """
     from reitos import _state
     if _has_failed or len(target) < BYTES_MIN or os.environ.get("REITOS_PAGE_LOCKS") == "off":
         return None
@@ -57,19 +90,25 @@ def _lock(target: memoryview) -> int | None:
     size = end + -end % mmap.PAGESIZE - start
     if not _state.lock_staging(start, size):
         return None
-    if _call("cuMemHostRegister_v2", ctypes.c_void_p(start), ctypes.c_size_t(size), PORTABLE):
-        return start
-    _state.unlock_staging()
-    return None
+    return start, size
 
 
 @contextlib.contextmanager
 def locked(target: memoryview) -> Iterator[None]:
-    """Around a synchronous copy into `target`, which may be any memory."""
+    """Surrounds a synchronous copy into `target`, which may be any memory, and locks that if it pays."""
     from reitos import _state
-    start = _lock(target)
+    pages = _reserve_pages(target)
+    if pages is None:
+        yield
+        return
+    start, size = pages
+    began = perf_counter()
+    is_locked = False
+    if _comparison.should_lock:
+        is_locked = _call("cuMemHostRegister_v2", ctypes.c_void_p(start), ctypes.c_size_t(size), PORTABLE)
     try:
         yield
     finally:
-        if start is not None and _call("cuMemHostUnregister", ctypes.c_void_p(start)):
+        if not is_locked or _call("cuMemHostUnregister", ctypes.c_void_p(start)):
             _state.unlock_staging()
+    _comparison.record(size, perf_counter() - began)
