@@ -88,9 +88,11 @@ static json_t *memory_of_others(struct broker_client *client)
             if (lease->client != client)
                 residency_add_footprint(&sum, &lease->loan, device);
         }
-        json_array_append_new(rows, json_pack("{s:I,s:i,s:i,s:I}", "outside", (json_int_t)outside,
-                                              "share", (int)sum.share, "running", (int)sum.running,
-                                              "evictable", (json_int_t)sum.evictable));
+        json_array_append_new(rows,
+                              json_pack("{s:I,s:s,s:i,s:i,s:I}", "outside", (json_int_t)outside,
+                                        "outside_names", residency_outside_names(b->lend, device),
+                                        "share", (int)sum.share, "running", (int)sum.running,
+                                        "evictable", (json_int_t)sum.evictable));
     }
     return rows;
 }

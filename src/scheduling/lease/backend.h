@@ -45,6 +45,7 @@ struct lend_ops {
     const char *(*device_name)(const struct lend *l, size_t index);
     uint64_t (*device_bytes)(const struct lend *l, size_t index);
     uint64_t (*outside_bytes)(const struct lend *l, size_t index);
+    const char *(*outside_names)(const struct lend *l, size_t index);
     uint32_t (*running_share)(const struct lend *l, size_t index);
     bool (*device_lost)(const struct lend *l, size_t index); /* at the last poll */
     bool (*simulates)(const struct lend *l);

@@ -591,6 +591,11 @@ static uint64_t device_bytes(const struct lend *l, size_t index)
     return d->memory - d->reserved;
 }
 
+static const char *outside_names(const struct lend *l, size_t index)
+{
+    return devices_at(local_backend(l)->devices, index)->foreign_names;
+}
+
 static uint64_t outside_bytes(const struct lend *l, size_t index)
 {
     return local_backend(l)->outside[index];
@@ -771,6 +776,7 @@ static const struct lend_ops local_ops = {.reconfigure = reconfigure,
                                           .device_name = device_name,
                                           .device_bytes = device_bytes,
                                           .outside_bytes = outside_bytes,
+                                          .outside_names = outside_names,
                                           .running_share = running_share,
                                           .device_id = device_id,
                                           .device_lost = device_lost,

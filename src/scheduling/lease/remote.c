@@ -393,6 +393,11 @@ static const json_t *memory_use(const struct lend *l, size_t index)
     return json_array_get(json_object_get(remote_backend(l)->capacity, "memory"), index);
 }
 
+static const char *outside_names(const struct lend *l, size_t index)
+{
+    return json_get_str(memory_use(l, index), "outside_names", "");
+}
+
 static uint64_t outside_bytes(const struct lend *l, size_t index)
 {
     return (uint64_t)json_get_int(memory_use(l, index), "outside", 0);
@@ -517,6 +522,7 @@ static const struct lend_ops remote_ops = {.reconfigure = reconfigure,
                                            .device_name = device_name,
                                            .device_bytes = device_bytes,
                                            .outside_bytes = outside_bytes,
+                                           .outside_names = outside_names,
                                            .footprint_elsewhere = footprint_elsewhere,
                                            .running_share = running_share,
                                            .unreachable = unreachable,

@@ -156,6 +156,11 @@ uint64_t residency_usable(const struct lend *l, uint64_t devices)
     return bytes;
 }
 
+const char *residency_outside_names(const struct lend *l, uint64_t device)
+{
+    return l->ops->outside_names(l, (size_t)__builtin_ctzll(device));
+}
+
 void residency_add_footprint(struct footprint *sum, const struct loan *loan, uint64_t device)
 {
     if (!(loan_occupied(loan) & device))

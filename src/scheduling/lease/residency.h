@@ -53,6 +53,8 @@ struct footprint residency_footprint_elsewhere(const struct lend *l, uint64_t de
 uint64_t residency_capacity(const struct lend *l, uint64_t devices);
 /* What programs outside the queue left of that at the last poll. Shares are thousandths of this. */
 uint64_t residency_usable(const struct lend *l, uint64_t devices);
+/* Those programs on one device, as in struct device. Valid until the next poll. */
+const char *residency_outside_names(const struct lend *l, uint64_t device);
 uint64_t residency_same_model(const struct lend *l, uint64_t device); /* other whole GPUs like it */
 uint32_t residency_running_share(const struct lend *l, uint64_t device); /* that grants reserve */
 /* For the broker: polls NVML, within its deadline. */
