@@ -6,6 +6,7 @@
 #include "lease/residency.h"
 #include "shim/kernel_own.h"
 #include "shimc/shimc.h"
+#include "wire/notice.h"
 
 /* A release in mid-cell makes the save after that cell queue for the GPU, so it is not hurried. */
 #define IDLE_IN_CELL_US (30 * SCHED_SECOND)
@@ -64,6 +65,20 @@ static void show_notice(void *arg, pid_t pid, const char *text)
     } else if (k->last_cell) {
         kernel_show(k, k->last_cell, MSG_GPU_PROCESS, text, 0);
     }
+}
+
+static bool show_shortage(void *arg, const struct gpu_shortage *shortage)
+{
+    struct kernel *k = arg;
+    struct jmsg *running = execq_running(k->queue);
+    if (!running || running != k->last_cell)
+        return false;
+    json_t *content =
+        notice_with_code(shortage->code, notice_content(NOTICE_WARNING, shortage->text, NULL));
+    if (shortage->programs)
+        content = notice_with_field("programs", shortage->programs, content);
+    kernel_say(k, JCHAN_IOPUB, "display_data", running, content);
+    return true;
 }
 
 static void evict_kernel(void *arg)
@@ -230,6 +245,7 @@ void kernel_gpu_init(struct kernel *k)
                                               .usage_path = usage_path,
                                               .usage_cell = usage_cell,
                                               .notify = show_notice,
+                                              .show_shortage = show_shortage,
                                               .is_busy = is_busy,
                                               .reconciled = resume_held_requests};
     k->gpu_use = xcalloc(1, sizeof *k->gpu_use);

@@ -16,7 +16,16 @@
 #include "gpu/gate_server.h"
 #include "lease/lend.h"
 
+/* A message about programs outside the queue, whose memory an allocation lacks. */
+struct gpu_shortage {
+    const char *code;
+    char *text;
+    char *programs; /* NULL if they are not known */
+};
+
 struct gpu_tenant_ops {
+    /* Optional. Unless it returns true, the process prints the text. */
+    bool (*show_shortage)(void *arg, const struct gpu_shortage *shortage);
     /* Replaces the loan, if any, with one that includes the tenant's GPUs. */
     int (*acquire)(void *arg, struct err *e);
     void (*release)(void *arg);            /* ends an implicit lease */

@@ -13,6 +13,7 @@ gpu_lib = static_library('gpu',
   'suspender.c',
   'tenant_checkpoint.c',
   'tenant_memory.c',
+  'tenant_shortage.c',
   'tenant_visibility.c',
   dependencies: gpu_deps)
 gpu = declare_dependency(link_with: gpu_lib, dependencies: gpu_deps)

@@ -272,7 +272,7 @@ void tenant_reject_impossible(struct gpu_tenant *t)
                                             (unsigned long long)(limit.bytes / MIB), limit.cause);
             gate_process_send(p, GATE_NO_MEMORY, text);
         } else if (total > capacity(t) || (p->driver_failed && !tenant_widen_margin(t))) {
-            gate_process_send(p, GATE_NO_MEMORY, "");
+            tenant_report_shortage(p, total);
         }
         p->driver_failed = false;
     }

@@ -73,6 +73,8 @@ uint32_t tenant_needed_share(struct gpu_tenant *t);
 uint64_t tenant_spare_bytes(struct gpu_tenant *t); /* that nobody needs on its granted GPU */
 /* Those of `devices` on which programs outside the queue leave enough for all its processes. */
 uint64_t tenant_fitting_devices(const struct gpu_tenant *t, uint64_t devices);
+/* Fails the process's allocation, with which its tenant would have had `bytes` in all. */
+void tenant_report_shortage(struct gate_process *p, uint64_t bytes);
 void tenant_reject_impossible(struct gpu_tenant *t); /* allocations that no waiting would help */
 void tenant_reject_queueing(struct gpu_tenant *t);   /* see GATE_GROW_NO_QUEUE */
 /* With a granted lease: returns whether it covers the waiting processes, which then have their
