@@ -6,6 +6,7 @@ import contextlib
 import os
 import sys
 import time
+from types import CodeType
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
@@ -17,6 +18,7 @@ from reitos.script.ranks import launch
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.script.step import Step
+from reitos.script.stepping import seat as seats
 from reitos.wording import messages
 from reitos.wording.messages import message, reason_of, render
 
@@ -46,9 +48,7 @@ def _leave_to_python(script: Script) -> NoReturn:
     os.execv(sys.executable, [sys.executable, *script.command_line[1:]])
 
 
-def _notify_at_end(run: Run, script: Script, command: str, after_s: int, data: str) -> None:
-    started = time.monotonic()
-
+def _notify_at_end(run: Run, script: Script, command: str, after_s: int, data: str, started: float) -> None:
     def on_end(has_succeeded: bool) -> None:
         seconds = int(time.monotonic() - started)
         if seconds >= after_s and (has_succeeded or run.error):
@@ -57,7 +57,32 @@ def _notify_at_end(run: Run, script: Script, command: str, after_s: int, data: s
     run.ended.subscribe(on_end)
 
 
+def _prepare(run: Run, file: RunFile, seat: seats.Seat | None) -> CodeType:
+    """Returns the code to run. A script that has stepped aside continues as saved. Raises Refused."""
+    if seat is None or seat.handover is None:
+        return run.prepare()
+    from reitos.autosave import preemption
+    run.note_return(seat.handover.count, seat.handover.left_ns)
+    try:
+        with seat.returning():
+            return run.prepare()
+    except (Refused, OSError) as error:
+        with contextlib.suppress(OSError):  # the first failure is the one to report
+            preemption.bar(file.key)
+        raise Refused(message("script-not-returned", why=error)) from error
+
+
+def _read_script(name: str, arguments: list[str], step: Step | None, handover: seats.Handover | None) -> Script:
+    text = handover.source if handover else None
+    if step:
+        return Script(name, arguments, step.module, step.command_line, text)
+    return Script(name, arguments, text=text)
+
+
 def main() -> None:
+    seat = seats.take()
+    handover = seat.handover if seat else None
+    started = seat.started if seat else time.monotonic()
     data, kernel, control, run_name, run_fd, interval, seeded, *rest = sys.argv[1:]
     notify_command, notify_after, mirror, name, *arguments = rest
     os.set_inheritable(int(control), False)
@@ -66,7 +91,7 @@ def main() -> None:
     if seeded:
         del os.environ["PYTHONHASHSEED"]
     step, at_start = Step.from_environment(), _modules_of_python()
-    script = Script(name, arguments, step.module, step.command_line) if step else Script(name, arguments)
+    script = _read_script(name, arguments, step, handover)
     of_cell, is_new = in_cell.find_attempt(step), os.fstat(int(run_fd)).st_size == 0
     try:
         file = RunFile(run_name, int(run_fd))
@@ -102,17 +127,20 @@ def main() -> None:
             return
         script.extend_path(at_start)
         start = dry_job.describe_start(step)
-        code = run.prepare()
+        code = _prepare(run, file, seat)
         if start:
             file.update(start=start)
-        if step:
+        if step and not handover:
             run_identity.note_command(file, step, run.has_continued)
         if watch:
             watch.start()
         if step:
             run.ended.subscribe(step.clean_up_if_left)
         elif notify_command:
-            _notify_at_end(run, script, notify_command, int(notify_after), data)
+            _notify_at_end(run, script, notify_command, int(notify_after), data, started)
+        if seat and run.cell:
+            from reitos.script.stepping.leaving import Leaving
+            Leaving(seat, run, run.cell)
     except (Refused, OSError) as error:
         if dry_run.is_requested():
             dry_run.show_without_plan("impossible", reason_of(error))
@@ -125,5 +153,7 @@ def main() -> None:
                 report(message("run-refused", why=error))
             else:
                 print("reitos run:", render(reason_of(error), messages.SCRIPT), file=sys.stderr)
+        if handover and notify_command and not step:  # a job notifies at its own end
+            notify(notify_command, data, script.path, int(time.monotonic() - started), str(error))
         sys.exit(2)
     run.execute(code)

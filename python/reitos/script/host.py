@@ -28,9 +28,13 @@ class TimerThread:
         self._tasks: list[asyncio.Task[None]] = []
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are the script's
         try:
-            _thread.start_new_thread(self._loop.run_forever, ())
+            _thread.start_new_thread(self._run, ())
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def _run(self) -> None:
+        """Runs the loop. state/idling/activity.py recognizes our threads by their outermost function."""
+        self._loop.run_forever()
 
     def call_soon(self, function: Callable[..., object], *args: object) -> None:
         def call() -> None:

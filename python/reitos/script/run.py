@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, NoReturn
 from reitos.autosave import NotResumable, savepoints
 from reitos.autosave.execution import key_of
 from reitos.autosave.files.activity import FileActivity
+from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
@@ -52,14 +53,10 @@ if TYPE_CHECKING:
     from reitos.script.results.of_script import ScriptResult
 
 READS_BYTES = re.compile(r"stdin\.buffer|stdin\.fileno|\b(read|open)\(0\b|/dev/stdin")
+ROUTINE_CODES = {"continuing", "continuing-at"}  # not shown after the script has stepped aside
 
 PROCESS = Patch("Exit handlers, os.register_at_fork",
                 "Records how a script has ended, and keeps its forked children from saving.")
-
-
-def show_notice(notice: Notice) -> None:
-    """Prints a notice of the engine, without its details."""
-    report(notice.text)
 
 
 def is_reading_input(text: str) -> bool:
@@ -85,13 +82,14 @@ class Run:
         self.capturing: Event[[]] = Event()  # before a savepoint; a subscriber may raise NotResumable
         self.error = ""  # why it has failed; empty if a signal has ended it
         self.has_continued = False
+        self.returns = 0  # how often this process has stepped aside
         self.waits_for_ranks = False  # which it has started; they report what SIGTERM has saved
         self._ranks: RankProcess | None = None  # also if torchrun has started only this one
         self.is_setup: Callable[[], bool] = lambda: False  # whether each machine must run it for itself
         self._result: ScriptResult | None = None
         self._is_step = False
         self._script, self._file = script, file
-        self._host = ScriptHost(script.become_main(), show_notice, self._die_of_sigterm)
+        self._host = ScriptHost(script.become_main(), self._show_notice, self._die_of_sigterm)
         self._signals = HandledSignals(self._host.timer)
         self._has_succeeded = self._has_own_ranks = False
         self._first_interrupt_handler = signal.getsignal(signal.SIGINT)
@@ -119,6 +117,22 @@ class Run:
     @property
     def script(self) -> source.Script:
         return self._script
+
+    @property
+    def ranks(self) -> RankProcess | None:
+        return self._ranks
+
+    @property
+    def cell(self) -> RunningCell | None:
+        return self._keeper.running_cell
+
+    def _show_notice(self, notice: Notice) -> None:
+        """Prints a notice of the engine, without its details."""
+        text = notice.text
+        if self.returns:
+            lines = losses.lines_of(text)
+            text = losses.join([line for line in lines if losses.code_of(line) not in ROUTINE_CODES])
+        report(text)
 
     # ---- starting ----
 
@@ -260,7 +274,7 @@ class Run:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
         keeper = self._keeper
         script = self._script
-        if started := launch.find():
+        if started := launch.find(self.returns):
             self._become_rank(started)
         if started and started.start_over:
             self._file.pattern = started.start_over
@@ -272,6 +286,8 @@ class Run:
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
                                   start_over=self._file.advise(error))) from error
+        if self.returns and not found:
+            raise Refused(message("return-without-savepoint"))
         if found and continue_options.AS_SAVED in continue_options.chosen():
             script.text = names.script_sources[1] = found.source
             script.remember_lines()
@@ -439,6 +455,12 @@ class Run:
         """Before prepare(). What earlier steps have written since is not the work of the killed process."""
         self._keeper.files.crashed_by_ns = time_ns - 1
 
+    def note_return(self, count: int, left_ns: int) -> None:
+        """Records that the run has stepped aside at its savepoint, and when. Call it before prepare()."""
+        self.returns = count
+        self._keeper.files.may_have_run_on = False
+        self.set_attempt_start(left_ns)
+
     def ignore_files(self, paths: Iterable[str]) -> None:
         """Before prepare(). Other programs write them, and the script does not read them."""
         self._keeper.files.ignored.update(map(os.path.realpath, paths))
@@ -448,6 +470,10 @@ class Run:
 
     def is_ending_early(self) -> bool:
         return self._signals.may_have_stopped_early()
+
+    def is_terminating(self) -> bool:
+        """Returns whether SIGTERM has arrived, whoever handles it."""
+        return self._signals.is_terminating() or self._keeper.is_stopping()
 
     def discard(self, step: Step) -> None:
         """In place of prepare() and execute(): finishes the run of a rank whose launcher has succeeded."""

@@ -30,10 +30,11 @@ class Script:
     """`problem` is why it does not compile; `text` and `flags` are then meaningless.
 
     `module` is its full name under `python -m`. `command_line` is sys.orig_argv, if Python had options.
+    `text` is used in place of the file's.
     """
 
     def __init__(self, name: str, arguments: list[str], module: str = "",
-                 command_line: list[str] | None = None) -> None:
+                 command_line: list[str] | None = None, text: str | None = None) -> None:
         self.name, self.arguments, self.module = name, arguments, module
         self.command_line = command_line or [sys.orig_argv[0], name, *arguments]
         self._runpy_frames: list[types.TracebackType] = []
@@ -41,9 +42,12 @@ class Script:
         self.text, self.flags = "", 0
         self.problem: Exception | None = None
         try:
-            with open(self.path, "rb") as file, warnings.catch_warnings():
+            if text is None:
+                with open(self.path, "rb") as file:
+                    text = importlib.util.decode_source(file.read())
+            self.text = text
+            with warnings.catch_warnings():
                 warnings.simplefilter("ignore")  # the compilation that runs shows them
-                self.text = importlib.util.decode_source(file.read())
                 code = compile(ast.parse(self.text, self.path), self.path, "exec", dont_inherit=True)
             self.flags = code.co_flags & FUTURE_FLAGS
         except (OSError, SyntaxError, ValueError, LookupError, RecursionError) as error:

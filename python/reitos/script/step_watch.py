@@ -86,7 +86,7 @@ class StepWatch:
         """Starts recording. Call it just before the script's code runs."""
         self._run.ended.subscribe(self._on_end)
         self._run.is_setup = self._is_setup
-        if self._run.has_continued and self._step.number == 0:
+        if self._run.has_continued and not self._run.returns and self._step.number == 0:
             self._report_differences()
         if self._step.is_alone:
             return

@@ -50,6 +50,8 @@
 #define MSG_QUEUE_WAIT "queue-wait"
 #define MSG_RESULT_FAILED "result-failed"
 #define MSG_RESULT_FAILED_TEXT "Cannot exchange the finished run with the mirror: %s. Copy its files before you give up this machine."
+#define MSG_RUN_OUTSIDE_QUEUE "run-outside-queue"
+#define MSG_RUN_OUTSIDE_QUEUE_TEXT "The run continues outside the queue: %s."
 #define MSG_RUN_WITHOUT_ARRAY_INDEX "run-without-array-index"
 #define MSG_RUN_WITHOUT_ARRAY_INDEX_TEXT "Task %s starts its own run. To continue the unfinished run that has no array index instead, add -o %s."
 #define MSG_SERVER_NOT_STARTED "server-not-started"

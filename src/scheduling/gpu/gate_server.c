@@ -116,7 +116,7 @@ static bool has_live_thread(pid_t pid)
 bool gate_process_exited(const struct gate_process *p)
 {
     struct pollfd exit = {.fd = p->pidfd, .events = POLLIN};
-    if (poll(&exit, 1, 0) > 0)
+    if (p->is_replaced || poll(&exit, 1, 0) > 0)
         return true;
     if (!p->disconnected_us)
         return false;

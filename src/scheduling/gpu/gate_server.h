@@ -32,7 +32,9 @@ struct gate_process {
     /* maintained by its tenant */
     struct gpu_tenant *tenant;
     struct list tenant_link;
-    uint64_t devices; /* the GPUs that it sees, a bit for each */
+    uint64_t devices;   /* the GPUs that it sees, or has claimed; a bit for each */
+    uint64_t claimable; /* if it chooses its own GPUs: those that GATE_WELCOME has listed */
+    bool is_replaced;   /* it has completed an execve(), which has freed its memory */
     bool has_context, checkpointed;
     uint64_t checkpoint_bytes, restore_bytes; /* on the host; on its first GPU */
     uint64_t context_bytes;                   /* as measured by a checkpoint; 0: not known */

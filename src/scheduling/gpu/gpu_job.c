@@ -6,51 +6,55 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "base/messages.h"
 #include "base/sys.h"
 #include "device/usage.h"
-#include "gpu/gpu_host.h"
+#include "gpu/job_private.h"
 #include "lease/residency.h"
 
-#define NAME_SIZE 64
+#define CORES_POLL_MS 200
+#define DEADLOCK_US (30 * SCHED_SECOND)
 #define IDLE_CONTENDED_US (5 * SCHED_SECOND)
 #define IDLE_US (30 * SCHED_SECOND)
 #define BACKGROUND_IDLE_US (2 * SCHED_SECOND)
 #define BACKGROUND_PAUSED_US (SCHED_SECOND / 5)
 #define BACKGROUND_GRACE_US (5 * SCHED_SECOND) /* for its running call, while others wait */
 
-struct gpu_job {
-    struct gpu_tenant tenant;
-    struct loan loan;
-    char name[NAME_SIZE];
-    char *user;
-    char *shown;          /* the last status line of the current wait */
-    int64_t contended_us; /* monotonic; of a background job, others have waited since; or 0 */
-    bool must_exit;       /* a background job could not be checkpointed for them */
-};
-
-static void release_lease(void *arg)
+void job_release(struct gpu_job *job)
 {
-    struct gpu_job *job = arg;
     bool granted = loan_state(&job->loan) && loan_status(&job->loan)->granted_us;
     gpu_tenant_revoke(&job->tenant);
+    suspender_finish(&job->suspender);
     lend_end(job->tenant.host->lend, &job->loan);
     struct loan_usage usage = loan_usage(&job->loan);
     if (granted)
         gpu_tenant_log_usage(&job->tenant, &usage, 0, usage.held_us);
 }
 
+static void release_lease(void *job)
+{
+    job_release(job);
+}
+
+/* Cores are requested again with the GPUs: holding them meanwhile could deadlock. */
 static int acquire_lease(void *arg, struct err *e)
 {
     struct gpu_job *job = arg;
-    release_lease(job);
-    job->loan.need = (struct sched_need){0};
+    job_release(job);
+    job->loan.need = job->cores.need;
+    job->loan.implicit = !job->cores.holder;
     gpu_tenant_constrain(&job->tenant);
-    return lend_ask(job->tenant.host->lend, &job->loan, e);
+    int rc = lend_ask(job->tenant.host->lend, &job->loan, e);
+    if (rc > 0)
+        job_cores_notify(job, LOAN_GRANTED);
+    return rc;
 }
 
 static int64_t idle_timeout(void *arg)
 {
     struct gpu_job *job = arg;
+    if (loan_status(&job->loan)->suspending)
+        return INT64_MAX;
     if (job->contended_us) /* -1 ends the lease although it is in use */
         return sys.mono_us() - job->contended_us > BACKGROUND_GRACE_US &&
                        gpu_tenant_can_checkpoint(&job->tenant)
@@ -65,7 +69,9 @@ static void refuse_eviction(void *arg)
 {
     struct gpu_job *job = arg;
     job->must_exit = residency_is_background(&job->loan);
-    gpu_tenant_refuse(&job->tenant, "a job has no saved state to restart from");
+    gpu_tenant_refuse(&job->tenant, list_empty(&job->runs)
+                                        ? "a job has no saved state to restart from"
+                                        : "a script steps aside only while it is using the GPU");
     lend_stays(job->tenant.host->lend, &job->loan);
 }
 
@@ -112,18 +118,106 @@ static void request_yield(struct gpu_job *job)
     }
 }
 
-static void on_reconciled(void *arg)
+/* ---- processes that choose their own GPUs ---- */
+
+static bool is_run_job(const struct gpu_tenant *tenant)
+{
+    return !strncmp(tenant->loan->kernel, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX));
+}
+
+bool gpu_job_welcome_run(struct gpu_tenant *tenant, struct gate_process *p)
+{
+    if (!is_run_job(tenant))
+        return false;
+    p->claimable = residency_responding_devices(tenant->host->lend);
+    gpu_tenant_adopt(tenant, p, 0);
+    autofree char *ids = residency_device_list(tenant->host->lend, p->claimable);
+    gate_process_send(p, GATE_WELCOME, ids);
+    checkpointer_prepare(tenant->host->checkpointer);
+    return true;
+}
+
+void gpu_job_read_claims(struct gate_process *p)
+{
+    if (!p->claimable || !p->waiting)
+        return;
+    uint64_t claims = p->page->claims;
+    p->devices = 0;
+    for (uint64_t rest = p->claimable; rest; rest &= rest - 1, claims >>= 1)
+        if (claims & 1)
+            p->devices |= rest & -rest;
+    p->page->metered = residency_capacity(p->tenant->host->lend, p->devices) != 0;
+}
+
+static bool is_checkpointed(const struct gate_process *p)
+{
+    return p->checkpointed;
+}
+
+/* Returns why a job that waits might do so for ever, or NULL. */
+static const char *find_endless_wait(const struct gpu_job *job)
+{
+    const struct gpu_tenant *t = &job->tenant;
+    if (!t->waiting_us || loan_state(&job->loan) != LOAN_WAITS)
+        return NULL;
+    if (residency_unreachable(t->host->lend))
+        return "the broker does not answer";
+    bool wants_more = gpu_tenant_devices(t, 0) & ~loan_idle_devices(&job->loan);
+    if (wants_more && job->loan.blocked && sys.mono_us() - t->waiting_us > DEADLOCK_US)
+        return "it waits for another GPU while others wait for the one that it has";
+    return NULL;
+}
+
+/* The user of `reitos run` has not asked for a queue, so the queue must not hang the job. */
+static void end_endless_wait(struct gpu_job *job)
+{
+    struct gpu_tenant *t = &job->tenant;
+    if (!is_run_job(t) || t->target || find_process(t, is_checkpointed))
+        return;
+    const char *why = find_endless_wait(job);
+    if (!why)
+        return;
+    autofree char *text = xasprintf(MSG_RUN_OUTSIDE_QUEUE_TEXT, why);
+    for (struct gate_process *p; (p = find_process(t, is_blocked));) {
+        gate_process_send(p, GATE_UNMANAGED, text);
+        gate_process_free(p);
+        gpu_tenant_wake(t);
+    }
+}
+
+/* ---- events ---- */
+
+static void review(void *arg)
 {
     struct gpu_job *job = arg;
+    struct gpu_host *host = job->tenant.host;
+    job->review_timer = loop_timer_stop(job->review_timer);
     if (residency_is_background(&job->loan))
         request_yield(job);
-    if (list_empty(&job->tenant.processes))
+    end_endless_wait(job);
+    job_runs_finish_leaving(job);
+    job_cores_review(job);
+    job_runs_review(job);
+    if (job_cores_are_awaited(job))
+        lend_look(host->lend);
+    if (job->cores.holder)
+        job->review_timer = loop_timer_start(host->loop, CORES_POLL_MS, 0, review, job);
+    else if (list_empty(&job->tenant.processes) && list_empty(&job->runs))
         gpu_job_free(&job->tenant);
+}
+
+void job_wake(struct gpu_job *job)
+{
+    loop_timer_stop(job->review_timer);
+    job->review_timer = loop_timer_start(job->tenant.host->loop, 0, 0, review, job);
 }
 
 static void on_loan_event(void *arg, enum loan_event event)
 {
-    gpu_tenant_notify(&((struct gpu_job *)arg)->tenant, event);
+    struct gpu_job *job = arg;
+    job_cores_notify(job, event);
+    gpu_tenant_notify(&job->tenant, event);
+    job_wake(job);
 }
 
 static const struct gpu_tenant_ops job_ops = {.acquire = acquire_lease,
@@ -133,14 +227,14 @@ static const struct gpu_tenant_ops job_ops = {.acquire = acquire_lease,
                                               .warn = warn_on_stderr,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
-                                              .reconciled = on_reconciled};
+                                              .reconciled = review};
 
 struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
 {
     size_t length = 0;
     while (name[length] > ' ' && name[length] <= '~')
         length++;
-    if (name[length] || length >= NAME_SIZE ||
+    if (name[length] || length >= JOB_NAME_SIZE ||
         strncmp(name, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX)) != 0)
         return NULL;
     struct gpu_job *job = xcalloc(1, sizeof *job);
@@ -149,17 +243,35 @@ struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
     job->loan = (struct loan){.kernel = job->name,
                               .user = job->user,
                               .implicit = true,
+                              .never_stopped = true, /* its shell would take the terminal back */
                               .tell = on_loan_event,
                               .arg = job};
     gpu_tenant_init(&job->tenant, host, &job->loan, &job_ops);
+    list_init(&job->runs);
+    suspender_init(&job->suspender, host->loop, host->lend, &job->loan, job_runs_ask);
     return &job->tenant;
+}
+
+struct gpu_job *job_find(struct gpu_host *host, const char *name)
+{
+    list_foreach(it, &host->tenants)
+    {
+        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+        if (t->ops == &job_ops && !strcmp(t->loan->kernel, name))
+            return container_of(t, struct gpu_job, tenant);
+    }
+    struct gpu_tenant *t = gpu_job_new(host, name);
+    return t ? container_of(t, struct gpu_job, tenant) : NULL;
 }
 
 void gpu_job_free(struct gpu_tenant *tenant)
 {
     assert(tenant->ops == &job_ops);
     struct gpu_job *job = container_of(tenant, struct gpu_job, tenant);
-    release_lease(job);
+    loop_timer_stop(job->review_timer);
+    job_runs_detach(job);
+    job_release(job);
+    suspender_reset(&job->suspender);
     gpu_tenant_close(tenant);
     lend_close(tenant->host->lend, &job->loan);
     free(job->user);

@@ -15,6 +15,7 @@ from reitos.wording import losses
 from reitos.wording.messages import message
 
 VARIABLE = "REITOS_RANK"  # the Job of a rank that its parent has started (script/children)
+RESTARTS_PER_RETURN = 1_000_000  # keeps a return from the queue apart from the launcher's next restart
 
 
 def _number(variable: str) -> int:
@@ -37,8 +38,11 @@ class Job:
     start_over: str = ""  # what to delete so that it does
 
 
-def find() -> Job | None:
-    """Returns None for a process that runs alone, without torchrun."""
+def find(returns: int = 0) -> Job | None:
+    """Returns None for a process that runs alone, without torchrun.
+
+    `returns` is how often this process has stepped aside. The launcher does not notice that.
+    """
     if described := os.environ.pop(VARIABLE, ""):
         return Job(**json.loads(described))
     size, rank = _number("WORLD_SIZE"), _number("RANK")
@@ -51,7 +55,8 @@ def find() -> Job | None:
     elif _number("LOCAL_WORLD_SIZE") != size:
         return Job(rank, size, 0, port, "", host=os.environ.get("MASTER_ADDR", ""), spans_hosts=True,
                    is_first_on_host=_number("LOCAL_RANK") == 0)
-    return Job(rank, size, _number("TORCHELASTIC_RESTART_COUNT"), port, obstacle)
+    restarts = _number("TORCHELASTIC_RESTART_COUNT") + returns * RESTARTS_PER_RETURN
+    return Job(rank, size, restarts, port, obstacle)
 
 
 def describe_exits(intact: str, pattern: str) -> str:

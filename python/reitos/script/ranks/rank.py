@@ -124,6 +124,7 @@ class RankProcess:
         self._stock: dict[str, Stored] = {}
         self._stock_round = 0  # in which it was read
         self._agreed: Board | None = None  # while it saves
+        self._saved_round = 0  # the last one in which it has tried to save
         self._meeting: Meeting | None = None
         self._program, self._token = program, os.urandom(4).hex()
         self._mirrored = Mirrored(keeper.ask) if job.spans_hosts else None
@@ -326,6 +327,8 @@ class RankProcess:
             return False
         if schedule.urgent or schedule.requested:
             return True
+        if schedule.preempting and self._job.rank == 0:
+            return not self._cell.is_engaged  # it may be voting on the last round
         return self._job.rank == 0 and time.monotonic() >= self._next_round and schedule.is_own_time()
 
     def _step_of_timer(self, board: Board) -> None:
@@ -466,6 +469,7 @@ class RankProcess:
     def part(self, is_resumable: bool) -> None:
         assert self._agreed
         rank, number = self._job.rank, self._agreed.round
+        self._saved_round = number
         waited = PeerTime(self._pids)
         try:  # a rank that is stopping exits here, and so changes no file
             exits = is_resumable and self._cell.schedule.urgent
@@ -482,7 +486,39 @@ class RankProcess:
         finally:
             if not is_resumable:  # the others have saved, and would do so again at once
                 self._next_round = time.monotonic() + self._cell.schedule.interval
+                self._cell.preemption.decline(self._cell.last_obstacle)
+                self.vote_to_leave(False, 0)
             self._agreed, self._is_open = None, False
+
+    # ---- stepping aside ----
+
+    @property
+    def job(self) -> Job:
+        return self._job
+
+    @property
+    def pids(self) -> list[int]:
+        """The ranks on this host."""
+        return self._pids
+
+    def can_step_aside(self) -> bool:
+        """Returns whether the job is on one host, and still takes savepoints. For any thread."""
+        return not (self._job.spans_hosts or self._obstacle or self._has_left)
+
+    def vote_to_leave(self, is_ready: bool, seconds: float) -> bool:
+        """Returns whether all ranks are ready to end at the savepoint that they have just taken.
+
+        All get the same answer. A rank that does not vote within `seconds` is not ready.
+        """
+        assert self._meeting
+        topic = f"leave {self._saved_round}"
+        try:
+            if is_ready:
+                return None not in self._meeting.exchange(topic, True, seconds)
+            self._meeting.decline(topic)
+        except OSError as error:
+            self._lose_store(error)
+        return False
 
     # ---- ending ----
 

@@ -127,6 +127,8 @@ static int prepare(struct run *r, const struct cli *c, struct err *e)
     if (rc < 0 || (rc = choose_output(r, c, &params, e)) < 0 ||
         (rc = add_path_params(r, c, &params, e)) < 0)
         return rc;
+    if (cli_given(c, "need"))
+        return err_set(e, ERR_INVALID, "--need is for scripts; in a notebook, use %%reitos need");
     if (cli_given(c, "name"))
         return err_set(e, ERR_INVALID, "--name is for scripts; name a notebook's run with -o FILE");
     if (cli_given(c, "resume") && run_io_is_stream(r->out))

@@ -18,6 +18,7 @@
 #include "base/sys.h"
 #include "cli/commands/notebooks/command_process.h"
 #include "cli/commands/notebooks/run_choice.h"
+#include "cli/commands/notebooks/run_queue.h"
 #include "cli/commands/notebooks/run_script.h"
 #include "cli/core/python_module.h"
 #include "cli/runner/run_name.h"
@@ -335,6 +336,9 @@ int run_job(const struct cli *c, struct err *e)
     int rc = run_script_check_options(c, e);
     if (rc >= 0 && cli_given(c, "dry-run") && !run_choice_can_start_dry(c))
         return exec_dry_run(c, e);
+    autofree char *name = name_job(c);
+    if (rc >= 0)
+        rc = run_queue_join(c, name, e);
     if (rc >= 0)
         rc = run_attempt(c, &job, e);
     script_footprint_free(job.footprint);

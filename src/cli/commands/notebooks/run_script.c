@@ -12,6 +12,7 @@
 #include "base/alloc.h"
 #include "base/config/installed.h"
 #include "base/files/fs.h"
+#include "cli/commands/notebooks/run_queue.h"
 #include "cli/core/python_module.h"
 #include "cli/runner/run_name.h"
 #include "cli/runner/script_footprint.h"
@@ -77,7 +78,7 @@ static int require_one_process(struct err *e)
 int run_script_check_options(const struct cli *c, struct err *e)
 {
     for (int i = 0; i < c->nvalues; i++)
-        if (!conf_word("resume|name|apply|as-saved|dry-run|json|output|data|mirror",
+        if (!conf_word("resume|name|apply|as-saved|dry-run|json|output|data|mirror|need|broker",
                        c->values[i].option->name))
             return err_set(e, ERR_INVALID,
                            "--%s is for notebooks; put the script's own arguments after --",
@@ -211,6 +212,8 @@ int run_script(const struct cli *c, struct err *e)
         return rc;
     if (access(c->operands[0], R_OK) < 0)
         return err_set(e, ERR_INVALID, "%s: %s", c->operands[0], strerror(errno));
+    if ((rc = run_queue_join(c, c->operands[0], e)) < 0)
+        return rc;
     paths_find(&paths, &c->conf);
     const char *python[] = {paths.python, NULL};
     rc = resumes ? exec_resumably(c, python, e) : exec_plainly(c, paths.python, e);

@@ -1,46 +1,35 @@
 /* reitos exec: runs a command under the CUDA gate, in the same queue as notebook cells. */
-#include <ctype.h>
 #include <errno.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "cli/commands/server/exec_shim.h"
+#include "cli/commands/server/job_gate.h"
 #include "cli/core/ask.h"
 #include "cli/core/operand_command.h"
-#include "gate/defaults.h"
 #include "gate/visible.h"
 #include "shimc/terminal_gate.h"
 
 #define ASK_MS 5000
 
-/* "exec:4711:python" */
-static char *job_name(const char *program)
+/* Within a cell or another job it shares that lease; otherwise it would wait for its parent. The
+ * job of `reitos run` is the exception, because the queue does not choose its GPUs. Heap. */
+static char *choose_tenant(const char *program)
 {
-    const char *slash = strrchr(program, '/');
-    char *name = xasprintf(GATE_JOB_PREFIX "%d:%.20s", (int)getpid(), slash ? slash + 1 : program);
-    for (char *at = name; *at; at++)
-        if (!isascii(*at) || !isgraph((unsigned char)*at))
-            *at = '_';
-    return name;
+    const char *tenant = sys.env(GATE_ENV_TENANT);
+    if (!tenant || !*tenant || !strncmp(tenant, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX)))
+        return job_gate_name(GATE_JOB_PREFIX, program);
+    return xstrdup(tenant);
 }
 
 static int enter_gate(const json_t *gate, const char *program, unsigned gpus, struct err *e)
 {
     char visible[GATE_TEXT_MAX];
-    const char *others = sys.env("LD_PRELOAD"), *tenant = sys.env(GATE_ENV_TENANT);
-    autofree char *preload = xasprintf("%s%s%s", json_get_str(gate, "library", ""),
-                                       others ? ":" : "", others ? others : "");
-    /* Within a cell or another job it shares that lease; otherwise it would wait for its parent. */
-    autofree char *name = tenant && *tenant ? xstrdup(tenant) : job_name(program);
-    if (setenv("LD_PRELOAD", preload, 1) < 0 || setenv(GATE_ENV_TENANT, name, 1) < 0 ||
-        setenv(GATE_ENV_SOCKET, json_get_str(gate, "socket", ""), 1) < 0 ||
-        setenv(VISIBLE_ENV, visible_placeholder(gpus, visible), 1) < 0)
+    autofree char *tenant = choose_tenant(program);
+    if (setenv(VISIBLE_ENV, visible_placeholder(gpus, visible), 1) < 0)
         return err_errno(e, errno, "cannot set the environment");
-    for (size_t i = 0; i < COUNTOF(gate_defaults); i++)
-        if (setenv(gate_defaults[i].name, gate_defaults[i].value, 0) < 0)
-            return err_errno(e, errno, "cannot set the environment");
-    return 0;
+    return job_gate_enter(gate, tenant, e);
 }
 
 static int run_exec(struct cli *c, struct err *e)

@@ -1,0 +1,134 @@
+"""Connects a script's Preemption (autosave/preemption.py) with the queue.
+
+The normal path: the timer's thread passes offers to the shim, and requests to the run. At the next savepoint,
+the main thread makes that durable, votes with the other ranks, and replaces the program (seat.py).
+
+Until the vote, any failure only declines the request, and the loop goes on. Ranks get a request at different
+moments, so a vote can fail without a refusal. They then try again at their next boundary.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from typing import TYPE_CHECKING, NoReturn
+
+from reitos.autosave.preemption_losses import ProcessRule
+from reitos.autosave.running_cell import RunningCell
+from reitos.patches.patching import Patch
+from reitos.script import report
+from reitos.script.stepping.seat import Seat
+from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.script.run import Run
+
+PARENT_S = 60  # for rank 0 to end the ranks that it has started
+
+FORKS = Patch("os.register_at_fork", "In a queue, keeps a script's forked children from holding its place.")
+
+
+class ScriptRule(ProcessRule):
+    """Adds what execve() would lose."""
+
+    def __init__(self, cell: RunningCell, seat: Seat, run: Run) -> None:
+        super().__init__(cell)
+        self._origin = seat.origin
+        self._run = run
+
+    def obstacles(self) -> list[str]:
+        if obstacle := self._origin.find_obstacle():
+            return [obstacle]
+        self.ignored_pids.update(self._origin.children)
+        if self._run.ranks:
+            self.ignored_pids.update(self._run.ranks.pids)
+        return super().obstacles()
+
+
+class Leaving:
+    """Create it on the main thread, just before the script's code runs."""
+
+    def __init__(self, seat: Seat, run: Run, cell: RunningCell) -> None:
+        self._seat = seat
+        self._link = seat.link
+        self._run = run
+        self._cell = cell
+        self._preemption = cell.preemption
+        self._deadline = 0.0
+        self._preemption.rule = ScriptRule(cell, seat, run)
+        if seat.handover:
+            self._preemption.on_return(seat.restart_seconds())
+        self._preemption.changed.subscribe(self._send_offer)
+        self._preemption.declined.subscribe(lambda why: self._link.send("declined"))
+        cell.saved.subscribe(self._on_savepoint)
+        FORKS.install(os.register_at_fork, after_in_child=self._link.socket.close)
+        cell.host.timer.call_soon(cell.host.timer.add_reader, self._link.socket.fileno(), self._on_message)
+        self._link.send("offer")
+
+    # ---- the timer's thread ----
+
+    def _send_offer(self) -> None:
+        offer = self._preemption.offer()
+        ranks = self._run.ranks
+        if offer is None or (ranks and not ranks.can_step_aside()):
+            self._link.send("offer")
+            return
+        self._link.send("offer", ranks=ranks.job.size if ranks else 1, **offer._asdict())
+
+    def _on_message(self) -> None:
+        received = self._link.receive()
+        if received is None:
+            self._cell.host.timer.remove_reader(self._link.socket.fileno())
+            self._preemption.withdraw()
+        elif received.get("deadline_us"):
+            self._deadline = received["deadline_us"] / 1e6
+            self._preemption.request(self._deadline)
+        elif received.get("op") == "step_aside":
+            self._preemption.withdraw()
+
+    # ---- the main thread ----
+
+    def _is_ready(self) -> bool:
+        """Returns whether the savepoint is durable, and nothing keeps this process."""
+        preemption = self._preemption
+        if not preemption.is_requested or preemption.secure() is None or not preemption.depart():
+            return False
+        try:
+            self._run.note_savepoint()
+        except OSError as error:
+            preemption.decline(message("stay-after-error", why=error))
+        if self._run.is_ending_early():
+            preemption.decline(message("stay-while-stopping"))
+        return preemption.is_requested
+
+    def _on_savepoint(self) -> None:
+        is_ready = self._is_ready()
+        if ranks := self._run.ranks:
+            is_ready = ranks.vote_to_leave(is_ready, self._deadline - time.monotonic())
+        if is_ready:
+            self._leave()
+
+    def _leave(self) -> NoReturn:
+        """Ends this program in any case, because the other ranks do."""
+        self._obey_sigterm()
+        self._link.send("leaving")
+        ranks = self._run.ranks
+        if ranks is None or ranks.job.rank == 0:
+            report(message("script-stepped-aside"))
+        elif ranks.job.folder:  # rank 0 starts it again, and Lightning would take its exit for a failure
+            time.sleep(PARENT_S)
+            os._exit(2)
+        try:
+            with self._cell.files.unobserved():
+                self._seat.leave(self._run.script.text)
+        except OSError as error:
+            report(message("script-not-returned", why=error))
+            os._exit(2)
+
+    def _obey_sigterm(self) -> None:
+        """Makes sure that execve() does not discard a SIGTERM that has just been caught."""
+        if signal.getsignal(signal.SIGTERM) != signal.SIG_IGN:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        if self._run.is_terminating():
+            signal.raise_signal(signal.SIGTERM)

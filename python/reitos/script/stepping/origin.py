@@ -1,0 +1,94 @@
+"""Records how this process has started, and starts it again in place with execve().
+
+The process keeps its ID, its terminal and its inherited descriptors, so its shell or launcher notices nothing.
+Everything else ends as in a crash: no `finally` block or exit handler runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import glob
+import os
+import signal
+import sys
+from collections.abc import Collection
+from typing import NoReturn
+
+from reitos.wording.messages import message
+
+TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
+
+
+def _open_descriptors() -> dict[int, tuple[int, int]]:
+    """Returns the device and inode of each."""
+    found = {}
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):  # it was the listing's own
+            status = os.fstat(fd)
+            found[fd] = status.st_dev, status.st_ino
+    return found
+
+
+def _children(parent: int) -> set[int]:
+    found: set[int] = set()
+    for path in glob.glob(f"/proc/{parent}/task/*/children"):
+        with contextlib.suppress(OSError), open(path, "rb") as file:  # the thread has ended
+            found.update(map(int, file.read().split()))
+    return found
+
+
+def _kill_tree(pid: int) -> None:
+    below = _children(pid)
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.kill(pid, signal.SIGKILL)
+    for child in below:
+        _kill_tree(child)
+
+
+def reap_children(spared: Collection[int]) -> None:
+    """Ends the replaced program's children. A forked one keeps its parent's GPU memory allocated."""
+    for pid in _children(os.getpid()).difference(spared):
+        _kill_tree(pid)  # a pool may have replaced a killed worker
+        with contextlib.suppress(ChildProcessError):  # SIGCHLD is ignored
+            os.waitpid(pid, 0)
+
+
+class Origin:
+    """Create it before the process changes its environment, arguments or descriptors."""
+
+    def __init__(self) -> None:
+        self._program = sys.executable
+        self._arguments = list(sys.orig_argv)
+        self._environment = dict(os.environ)
+        self._folder = os.getcwd()
+        self._mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        self._inherited = {fd: file for fd, file in _open_descriptors().items() if os.get_inheritable(fd)}
+        self.children = _children(os.getpid())  # such as the `tee` of a shell that has become this process
+
+    def find_obstacle(self) -> str | None:
+        """Returns why a new program would not start as this one has, or None."""
+        present = _open_descriptors()
+        for fd, file in self._inherited.items():
+            if present.get(fd) != file:
+                return message("stay-for-descriptor", number=fd)
+        if any(signal.getitimer(timer)[0] for timer in TIMERS):
+            return message("stay-for-alarm")
+        pid = os.getpid()
+        for path in self._program, self._folder, __file__, f"/proc/{pid}/task/{pid}/children":
+            if not os.path.exists(path):
+                return message("stay-for-missing-path", path=path)
+        return None
+
+    def restart(self, variables: dict[str, str], kept: Collection[int]) -> NoReturn:
+        """Adds `variables` and the descriptors `kept` to the original ones. Raises OSError."""
+        ctypes.CDLL(None).fflush(None)
+        for fd in _open_descriptors():
+            with contextlib.suppress(OSError):  # another thread has closed it
+                os.set_inheritable(fd, fd in self._inherited or fd in kept)
+        os.chdir(self._folder)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # PyTorch's handler reports a worker's death
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._mask)
+        for pid in _children(os.getpid()) - self.children:
+            _kill_tree(pid)
+        os.execve(self._program, self._arguments, {**self._environment, **variables})

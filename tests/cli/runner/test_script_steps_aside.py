@@ -1,0 +1,250 @@
+"""Scripts and jobs step aside for a cell, and continue by themselves. Cores are real, and GPUs are doubles."""
+
+import os
+import random
+import signal
+from pathlib import Path
+
+import pytest
+
+from queued_run import ALL_CORES, PREEMPTING, QueuedRun, torchrun
+from variations import without_broker
+from waiting import DEADLINE, code_waiting_for, scaled, wait_until
+
+PLAIN = '''
+import atexit, random, model
+atexit.register(print, "exit handler")
+random.seed(1)
+rate = float(open("rate.txt").read())
+weight = model.Weight()
+try:
+    with open("out/log", "w") as log:
+        for epoch in itertools.count():
+            for step in range(5):
+                print(step, weight.update(rate * random.random()), flush=True)
+                print(epoch, step, file=log)
+                pace()
+            print("epoch")
+            if is_last(epoch):
+                break
+finally:
+    print("finally")
+'''
+MODEL = '''
+import os
+
+class Weight:
+    def __init__(self):
+        self.value = 0
+
+    def __setstate__(self, state):
+        assert not os.path.exists(".cache/broken")
+        vars(self).update(state)
+
+    def update(self, change):
+        self.value += change
+        return self.value
+'''
+FILES = {"model.py": MODEL, "rate.txt": "0.5"}
+TORCH = '''
+import torch, torch.distributed as dist
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+rank = int(os.environ.get("RANK", 0))
+torch.manual_seed(rank)
+model = net = nn.Sequential(nn.Linear(8, 32), nn.BatchNorm1d(32), nn.Dropout(0.2), nn.Linear(32, 1))
+if "RANK" in os.environ:
+    dist.init_process_group("gloo")
+    model = nn.parallel.DistributedDataParallel(net)
+on_gpu = "REITOS_TEST_GPU" in os.environ
+held = torch.randn(1 << 20).to(f"cuda:{rank}" if on_gpu else "cpu")  # the doubles only copy
+optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+loader = DataLoader(TensorDataset(torch.randn(104, 8), torch.randn(104, 1)), 8, shuffle=True,
+                    num_workers=0 if dist.is_initialized() else 1)
+log = open(f"out/log{rank}", "w")
+for epoch in itertools.count():
+    for x, y in loader:
+        loss = (model(x + held[:8].cpu()) - y).square().mean()
+        loss.backward()
+        optimizer.step()
+        optimizer.zero_grad()
+        held[:8].copy_(x[0])
+        print(epoch, loss.item(), file=log)
+        if rank == 0:
+            print(loss.item(), flush=True)
+        pace()
+    stop = torch.tensor(int(is_last(epoch)))
+    if dist.is_initialized():
+        dist.all_reduce(stop)
+    if rank == 0:
+        print("epoch")
+    if stop:
+        break
+log.close()
+with open(f"out/weights{rank}", "w") as file:
+    print([value.tolist() for value in net.state_dict().values()], file=file)
+if dist.is_initialized():
+    dist.destroy_process_group()
+'''
+NEEDS_CORE = "%%reitos cpu=1\n"
+
+
+def take_over(lab, student, request=NEEDS_CORE):
+    """Returns once a cell has the run's resources. The result is a function that ends the cell."""
+    started, released = lab.folder / "started", lab.folder / "released"
+    started.unlink(missing_ok=True)
+    released.unlink(missing_ok=True)
+    cell = student.c.execute_async(f"{request}open({str(started)!r}, 'w').close()\n{code_waiting_for(released)}")
+    wait_until(started.exists, "the cell to start", scaled(600))
+
+    def release():
+        released.touch()
+        student.collect(cell)
+
+    return release
+
+
+def await_log(lab, text):
+    wait_until(lambda: text in Path(lab.daemon.data, "run/scripts.log").read_text(), "the run to decline")
+
+
+def test_edits_do_not_reach_a_script_that_has_stepped_aside(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    student = lab.notebook()
+    with QueuedRun(lab, PLAIN, files=FILES).start(*ALL_CORES) as run:
+        run.await_lines()
+        take_over(lab, student)()
+        run.await_lines()
+        assert len(run.notices()) == run.departures() == 1
+        release = take_over(lab, student)
+        (run.work / "train.py").write_text("not finished (yet")
+        (run.work / "model.py").write_text(MODEL.replace("+=", "-="))
+        (run.work / "rate.txt").write_text("0.25")
+        release()
+        run.await_lines()
+        run.assert_undisturbed()
+        assert run.departures() == 2
+
+
+@pytest.mark.extended
+def test_the_other_lines_of_a_shell_script_run_once(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    run = QueuedRun(lab, PLAIN, files=FILES)
+    line = f"echo before >&2; {run.python} train.py | tee train.log; echo after >&2"
+    with run.start(*ALL_CORES, command=["bash", "-c", line]):
+        run.await_lines()
+        take_over(lab, lab.notebook())()
+        run.assert_undisturbed()
+        assert len(run.notices()) == run.read("err").count("before") == run.read("err").count("after") == 1
+        assert (run.work / "train.log").read_text() == run.read("out")
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, pytest.param(signal.SIGTERM, marks=pytest.mark.extended)])
+def test_a_signal_ends_the_wait_and_keeps_the_savepoint(gpu_lab, number):
+    lab = gpu_lab(**PREEMPTING)
+    with QueuedRun(lab, PLAIN, files=FILES).start(*ALL_CORES) as run:
+        run.await_lines()
+        release = take_over(lab, lab.notebook())
+        run.process.send_signal(number)
+        assert run.process.wait(DEADLINE) == -number
+        release()
+        wait_until(lambda: not lab.states(), "the leases to end")
+        run.start().assert_undisturbed()
+
+
+def test_it_continues_after_a_crash_of_the_queue(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    student = lab.notebook()
+    shim = int(student.text("print(os.getppid())"))
+    with QueuedRun(lab, PLAIN, files=FILES).start(*ALL_CORES) as run:
+        run.await_lines()
+        release = take_over(lab, student)
+        if lab.broker:
+            lab.broker.kill()
+            lab.broker.start()
+            release()
+        else:
+            assert Path(f"/proc/{shim}/comm").read_text() == "reitos-shim\n"
+            os.kill(shim, signal.SIGKILL)
+        run.await_lines()
+        run.assert_undisturbed()
+
+
+def test_a_failed_return_is_reported_and_keeps_the_savepoint(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    event = lab.folder / "event"
+    run = QueuedRun(lab, PLAIN, files=FILES, REITOS_NOTIFY_COMMAND=f"echo $REITOS_CELL_EVENT >{event}")
+    with run.start(*ALL_CORES):
+        run.await_lines()
+        release = take_over(lab, lab.notebook())
+        (run.work / ".cache/broken").touch()
+        release()
+        assert run.process.wait(DEADLINE) == 2
+        assert "could not continue by itself" in run.read("err")
+        assert event.read_text() == "failed\n"
+        assert list(Path(lab.daemon.data, "protection").glob("*-preemption"))
+        (run.work / ".cache/broken").unlink()
+        run.start().assert_undisturbed()
+
+
+@pytest.mark.parametrize(("first", "reason"), [
+    ("os.posix_spawnp('sleep', ['sleep', '900'], os.environ)", "(sleep)"),
+    pytest.param("import signal; signal.alarm(900)", "alarm", marks=pytest.mark.extended),
+    pytest.param("os.dup2(1, 2)", "descriptor 2", marks=pytest.mark.extended)])
+def test_a_script_that_would_lose_something_runs_on(gpu_lab, first, reason):
+    lab = gpu_lab(**PREEMPTING)
+    student = lab.notebook()
+    with QueuedRun(lab, first + PLAIN, files=FILES).start(*ALL_CORES) as run:
+        run.await_lines()
+        cell = student.c.execute_async(NEEDS_CORE + "print('done')")
+        await_log(lab, reason)
+        run.await_lines()
+        run.finish()
+        assert student.collect(cell).text == "done\n"
+        assert run.departures() == 0
+
+
+@pytest.mark.extended
+@without_broker
+@pytest.mark.parametrize("ranks", [1, 2])
+def test_pytorch_on_real_cores(gpu_lab, ranks):
+    preemptions = int(os.environ.get("PREEMPTIONS", 20))
+    moments = random.Random(ranks)
+    lab = gpu_lab(**PREEMPTING)
+    student = lab.notebook()
+    run = QueuedRun(lab, TORCH, torch=True, launcher=torchrun() if ranks > 1 else (), CUDA_VISIBLE_DEVICES="")
+    with run.start(*ALL_CORES):
+        for _ in range(preemptions):
+            run.await_lines(moments.randrange(1, 40))
+            take_over(lab, student)()
+        run.assert_undisturbed()
+        assert run.departures() == preemptions
+
+
+def test_a_job_on_both_gpus_steps_aside_for_a_cell(gpu_lab):
+    lab = gpu_lab(gpus=2, shared=True, lend_preempt=1, lend_max_loss=100, knobs={"checkpoint_api": False})
+    student = lab.notebook()
+    with QueuedRun(lab, TORCH, torch=True, launcher=torchrun(), REITOS_TEST_GPU="1").start() as run:
+        run.await_lines()
+        assert lab.cuda.processes(0) and lab.cuda.processes(1)
+        release = take_over(lab, student, "cu.free(cu.put(b'mine', 100))\n")
+        assert not (lab.cuda.processes(0) and lab.cuda.processes(1))
+        wait_until(lambda: "waits" in lab.states(), "the job to queue again", scaled(600))
+        release()
+        run.await_lines()
+        run.assert_undisturbed()
+        assert run.departures() == 1
+
+
+@pytest.mark.extended
+def test_an_interrupt_ends_the_wait_for_a_gpu(gpu_lab):
+    lab = gpu_lab(lend_preempt=1, lend_max_loss=100, knobs={"checkpoint_api": False})
+    with QueuedRun(lab, TORCH, torch=True, REITOS_TEST_GPU="1").start() as run:
+        run.await_lines()
+        release = take_over(lab, lab.notebook(), "%%reitos gpu=1\n")
+        wait_until(lambda: "waits" in lab.states(), "the script to queue again", scaled(600))
+        run.process.send_signal(signal.SIGINT)
+        assert run.process.wait(DEADLINE) == -signal.SIGINT
+        release()
+        run.start().assert_undisturbed()
