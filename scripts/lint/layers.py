@@ -171,6 +171,7 @@ PYTHON_ALLOWED = {
     "script/hook": "modules script",
     "script/ranks": "modules state autosave kernel script",
     "script/results": "modules state autosave carry kernel script",
+    "script/stepping": "modules state autosave script",
     "guest": "modules launch state autosave kernel script",
     "stale": "modules analysis state autosave autosave/merge",
     "tasks": "modules analysis audit",

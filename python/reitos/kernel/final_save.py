@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import select
 import signal
 import threading
 import time
@@ -84,6 +85,12 @@ class FinalSave:
     def request(self) -> None:
         """Acts as if another process had sent SIGTERM."""
         os.eventfd_write(self._event, 1)
+
+    def is_requested(self) -> bool:
+        """Returns whether SIGTERM has arrived, even if no thread has acted on it yet."""
+        poll = select.poll()
+        poll.register(self._event, select.POLLIN)
+        return bool(poll.poll(0))
 
     def _on_sigterm(self) -> None:
         self._host.timer.remove_reader(self._event)

@@ -253,6 +253,10 @@ class Keeper:
         """Saves and exits as if another process had sent SIGTERM."""
         self.final_save.request()
 
+    def is_stopping(self) -> bool:
+        """Returns whether SIGTERM has arrived, or request_stop() was called."""
+        return self.final_save.is_requested()
+
     # ---- the last version of a run ----
 
     @property

@@ -139,6 +139,16 @@ def without_queueing() -> Iterator[None]:
         set_no_queue(before)
 
 
+def begin_return() -> None:
+    """Makes waits silent, and lets SIGINT and SIGTERM end the process in them (gate/returning.h)."""
+    getattr(_library(), "reitos_gate_begin_return", int)()
+
+
+def end_return() -> float:
+    """Undoes begin_return(). Returns the seconds that the process has waited since."""
+    return int(getattr(_library(), "reitos_gate_end_return", int)()) / 1000
+
+
 def comparison_needs_lease() -> bool:
     """Whether comparing variables may have to wait for the GPU. Only PyTorch's data is mirrored."""
     return released() and any(name in sys.modules for name in ("cupy", "jax", "tensorflow"))

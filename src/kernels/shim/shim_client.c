@@ -2,11 +2,13 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "gpu/job_runs.h"
 #include "shim/shim_own.h"
 
 static void on_closed(uv_handle_t *h)
 {
     struct client *c = h->data;
+    job_run_close(c->run);
     buf_free(&c->in);
     outq_free(&c->out);
     free(c);

@@ -193,6 +193,16 @@ static int op_devices(struct op_call *o, struct err *e)
     return 1;
 }
 
+static int op_job(struct op_call *o, struct err *e)
+{
+    return shim_job_request(o->client, o->r, o->result, e);
+}
+
+static int op_run(struct op_call *o, struct err *e)
+{
+    return shim_run_report(o->client, o->r, e);
+}
+
 static int op_elsewhere(struct op_call *o, struct err *e)
 {
     (void)e;
@@ -508,19 +518,34 @@ static const struct op {
     int (*run)(struct op_call *o, struct err *e);
     int needs_kernel;
 } ops[] = {
-    {"hello", op_hello, 0},         {"start", op_start, 0},
-    {"stop", op_stop, 1},           {"restart", op_restart, 1},
-    {"interrupt", op_interrupt, 1}, {"annotate", op_annotate, 1},
-    {"list", op_list, 0},           {"ack", op_ack, 1},
-    {"prepare", op_prepare, 0},     {"stats", op_stats, 0},
-    {"shutdown", op_shutdown, 0},   {"notice", op_notice, 1},
-    {"devices", op_devices, 0},     {"elsewhere", op_elsewhere, 0},
-    {"freeze", op_freeze, 0},       {"leave", op_leave, 1},
-    {"stay", op_stay, 1},           {"ping", op_ping, 0},
-    {"lack", op_lack, 1},           {"drain", op_drain, 0},
-    {"keeps_job", op_keeps_job, 1}, {"own", op_own, 1},
-    {"expiring", op_expiring, 0},   {"owned", op_owned, 1},
-    {"saved", op_saved, 1},         {"transfer", op_transfer, 1},
+    {"hello", op_hello, 0},
+    {"start", op_start, 0},
+    {"stop", op_stop, 1},
+    {"restart", op_restart, 1},
+    {"interrupt", op_interrupt, 1},
+    {"annotate", op_annotate, 1},
+    {"list", op_list, 0},
+    {"ack", op_ack, 1},
+    {"prepare", op_prepare, 0},
+    {"stats", op_stats, 0},
+    {"shutdown", op_shutdown, 0},
+    {"notice", op_notice, 1},
+    {"devices", op_devices, 0},
+    {"elsewhere", op_elsewhere, 0},
+    {"job", op_job, 0},
+    {"run", op_run, 0},
+    {"freeze", op_freeze, 0},
+    {"leave", op_leave, 1},
+    {"stay", op_stay, 1},
+    {"ping", op_ping, 0},
+    {"lack", op_lack, 1},
+    {"drain", op_drain, 0},
+    {"keeps_job", op_keeps_job, 1},
+    {"own", op_own, 1},
+    {"expiring", op_expiring, 0},
+    {"owned", op_owned, 1},
+    {"saved", op_saved, 1},
+    {"transfer", op_transfer, 1},
 };
 
 static int run_op(struct op_call *o, const char *name, struct err *e)

@@ -56,6 +56,7 @@ struct client {
     int64_t room_us;     /* and the time */
     struct list answers; /* that wait for something */
     json_t *owned;       /* keys: kernels that end with this connection; NULL: none */
+    struct job_run *run; /* if the client is a script */
 };
 
 /* shim.c */
@@ -72,6 +73,10 @@ void client_send(struct client *c, const json_t *head);
 void client_send_with(struct client *c, const json_t *head, const struct jmsg *m);
 void client_flush(struct client *c);
 void client_own(struct client *c, const char *kid); /* it alone ends the kernel by closing */
+
+/* shim_jobs.c */
+int shim_job_request(struct client *c, const json_t *request, json_t *result, struct err *e);
+int shim_run_report(struct client *c, const json_t *report, struct err *e);
 
 /* shim_ops.c */
 int shim_dispatch(struct client *c, const struct frame *f, struct err *e);

@@ -6,10 +6,12 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "gate/claims.h"
 #include "gate/command_line.h"
 #include "gate/connection.h"
 #include "gate/device_cache.h"
 #include "gate/meter.h"
+#include "gate/returning.h"
 #include "gate/trim.h"
 #include "gate/visible.h"
 
@@ -19,6 +21,7 @@ struct gate_page *_Atomic client_page = &private_page;
 static pthread_mutex_t request_lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool initialized, gated, has_context, host_memory_mapped, exiting, growing;
 static atomic_bool cancelled; /* an interrupt has made a call fail */
+static atomic_bool claiming;  /* see claims.h */
 static atomic_uint epoch, device_count, capture_queries;
 static GATE_THREAD_LOCAL bool copying, locking_staging, trimming, no_queue;
 /* Constant once `device_count` is set. */
@@ -63,6 +66,16 @@ static int init_on_devices(int (*init)(unsigned), unsigned flags, const char *le
     return result;
 }
 
+static int init_for_claims(int (*init)(unsigned), unsigned flags, const char *listed)
+{
+    int result = init(flags);
+    if (!result) {
+        device_count = claims_init(listed);
+        device_cache_refresh();
+    }
+    return result;
+}
+
 static int init_unmanaged(int (*init)(unsigned), unsigned flags)
 {
     if (visible_is_placeholder(getenv(VISIBLE_ENV)) && unsetenv(VISIBLE_ENV) < 0)
@@ -79,10 +92,11 @@ static int register_and_init(int (*init)(unsigned), unsigned flags)
     unsigned in_code = naming.count ? 0 : command_line_named_gpus();
     if (in_code > 1) /* code with cuda:0 has not chosen to see only that */
         naming.count = (uint8_t)in_code;
+    claiming = claims_are_used();
     struct gate_page *page = connection_open(visible_requested(setting), naming, &reply);
     if (!page) {
         client_report(reply.text);
-        if (reply.op == GATE_UNMANAGED)
+        if (reply.op == GATE_UNMANAGED || claiming)
             return init_unmanaged(init, flags);
         return CUDA_ERROR_DEVICE_UNAVAILABLE;
     }
@@ -91,7 +105,8 @@ static int register_and_init(int (*init)(unsigned), unsigned flags)
     client_page = page;
     gated = true;
     pthread_atfork(NULL, NULL, detach_after_fork);
-    int result = init_on_devices(init, flags, reply.text);
+    int result = claiming ? init_for_claims(init, flags, reply.text)
+                          : init_on_devices(init, flags, reply.text);
     initialized = true;
     return result;
 }
@@ -123,18 +138,24 @@ static void note_exit(void)
     exiting = true;
 }
 
-/* A later shim finds this process through NVML, and leaves its GPU alone. */
+/* A shim finds this process through NVML, and leaves its GPU alone. */
+static void leave_queue(void)
+{
+    connection_close();
+    gated = false;
+    client_page->metered = 0;
+    client_page->flags |= GATE_OPEN | GATE_RESIDENT;
+}
+
 static bool continue_without_shim(void)
 {
-    bool resident = client_page->flags & GATE_RESIDENT;
-    client_report(resident
+    bool can_continue = client_page->flags & GATE_RESIDENT || (claiming && !has_context);
+    client_report(can_continue
                       ? "the GPU scheduler has stopped; continuing without a lease"
                       : "the GPU scheduler has stopped; start reitosd and run this program again");
-    if (resident) {
-        client_page->metered = 0;
-        client_page->flags |= GATE_OPEN;
-    }
-    return resident;
+    if (can_continue)
+        leave_queue();
+    return can_continue;
 }
 
 /* Only a request that was cancelled is denied without a reason. */
@@ -144,6 +165,8 @@ static void note_reply(const struct gate_message *reply)
         client_report(reply->text);
     if (reply->op == GATE_DENIED && !*reply->text)
         cancelled = true;
+    if (reply->op == GATE_UNMANAGED)
+        leave_queue();
 }
 
 /* For a call whose caller can handle a failure. */
@@ -155,7 +178,7 @@ static unsigned wait_flags(void)
 
 static int result_of(const struct gate_message *reply)
 {
-    if (reply->op == GATE_GRANTED)
+    if (reply->op == GATE_GRANTED || reply->op == GATE_UNMANAGED)
         return 0;
     return reply->op == GATE_NO_MEMORY ? CUDA_ERROR_OUT_OF_MEMORY : CUDA_ERROR_DEVICE_UNAVAILABLE;
 }
@@ -163,7 +186,7 @@ static int result_of(const struct gate_message *reply)
 static int request_lease(bool interruptible)
 {
     struct gate_message reply;
-    if (!connection_request(GATE_ACQUIRE, interruptible ? wait_flags() : 0, client_report, &reply))
+    if (!returning_request(GATE_ACQUIRE, interruptible ? wait_flags() : 0, &reply))
         return continue_without_shim() ? 0 : CUDA_ERROR_DEVICE_UNAVAILABLE;
     note_reply(&reply);
     if (reply.op == GATE_GRANTED && !atomic_exchange(&has_context, true)) {
@@ -182,10 +205,29 @@ static int request_memory(uint64_t bytes, bool driver_failed)
     if (driver_failed)
         flags |= GATE_GROW_DRIVER_FAILED;
     client_page->demand = bytes;
-    if (!connection_request(GATE_GROW, flags, client_report, &reply))
+    if (!returning_request(GATE_GROW, flags, &reply))
         return continue_without_shim() ? 0 : CUDA_ERROR_DEVICE_UNAVAILABLE;
     note_reply(&reply);
     return result_of(&reply);
+}
+
+int client_claim(enum call_class kind, void *const *args, bool interruptible)
+{
+    static _Atomic uint64_t granted;
+    if (!claiming || !gated || kind < CALL_CREATE || kind > CALL_NEW_CONTEXT)
+        return 0;
+    if (granted && claims_for_call(kind, args, granted) == granted)
+        return 0;
+    pthread_mutex_lock(&request_lock);
+    client_page->claims = claims_for_call(kind, args, granted);
+    if (!client_page->claims)
+        leave_queue();
+    int refusal = gated ? request_lease(interruptible) : 0;
+    if (refusal)
+        client_page->claims = granted;
+    granted = client_page->claims;
+    pthread_mutex_unlock(&request_lock);
+    return refusal;
 }
 
 int client_grow(uint64_t bytes, bool driver_failed)
@@ -246,7 +288,7 @@ bool client_moved_to(char uuid[GATE_UUID_MAX])
 
 bool client_devices(const char **setting, char leased[GATE_TEXT_MAX])
 {
-    if (!device_count)
+    if (!device_count || claiming)
         return false;
     *setting = had_setting ? initial_setting : NULL;
     if (!client_moved_to(leased))

@@ -25,6 +25,9 @@ int client_init_driver(int (*init)(unsigned), unsigned flags);
 /* Returns 0 when a call may enter the driver. Waits in the queue for as long as the shim runs, or
  * until an `interruptible` wait is interrupted. */
 int client_admit(enum call_class kind, bool interruptible);
+/* Before client_admit(): waits until the lease covers the GPU that a call is about to use. It does
+ * nothing unless the process chooses its own GPUs (claims.h). */
+int client_claim(enum call_class kind, void *const *args, bool interruptible);
 /* Asks for the credit to allocate `bytes`, or for the memory that the driver lacked. Waits like an
  * interruptible client_admit(). Returns 0 if the call should be tried again, from its admission. */
 int client_grow(uint64_t bytes, bool driver_failed);

@@ -100,6 +100,9 @@ static int call_driver(const struct call *call, struct meter_call *metered)
 static int prepare_call(const struct call *call, struct meter_call *metered, bool first_attempt)
 {
     bool may_fail = call->rule->traits & TRAIT_MAY_FAIL;
+    int unclaimed = client_claim(call->rule->kind, call->args, may_fail);
+    if (unclaimed)
+        return unclaimed;
     for (;;) {
         int refusal = client_admit(call->rule->kind, may_fail);
         *metered = (struct meter_call){.effect = call->rule->effect, .args = call->args};

@@ -18,6 +18,7 @@
 #define GATE_ENV_HOST_GPUS "REITOS_GATE_HOST_GPUS" /* their number, for hidden_gpus.py */
 #define GATE_JOB_PREFIX "exec:"
 #define GATE_BACKGROUND_PREFIX GATE_JOB_PREFIX "sticky:" /* a job that yields to other tenants */
+#define GATE_RUN_PREFIX GATE_JOB_PREFIX "run:"           /* a job that chooses its GPUs: claims.h */
 #define GATE_DEVICES_MAX 64
 #define GATE_UUID_MAX 96
 #define GATE_TEXT_MAX 4096
@@ -93,9 +94,10 @@ struct gate_page {
      * process, or by the shim if the request fails. */
     atomic_uint restore_requested;
     atomic_uint yield; /* set by the shim: enum gate_yield */
-    /* These two fill padding, so the page keeps its size. */
+    /* These three fill padding, so the page keeps its size. */
     atomic_uint pause_delay_ms; /* set by the process: the time that it needs for a savepoint */
     atomic_uint pause_pending;  /* set by the shim: that time is running */
+    _Atomic uint64_t claims;    /* set by the process, before GATE_ACQUIRE; see claims.h */
     /* Per thread: a serial number while it is inside the driver, otherwise 0. */
     _Alignas(64) atomic_uint calls[GATE_THREAD_SLOTS];
 

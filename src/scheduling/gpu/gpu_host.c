@@ -220,6 +220,8 @@ static void on_hello(void *arg, struct gate_process *p, const char *name, uint32
         gate_process_free(p);
         return;
     }
+    if (gpu_job_welcome_run(t, p))
+        return;
     gpu_tenant_adopt(t, p, assign_devices(t, p->naming, gpus));
     bool has_chosen = p->naming.count || has_requested_gpus(t);
     if (!has_chosen && !t->knows_hidden_gpus && residency_gpu_count(host->lend) > 1)
@@ -232,6 +234,7 @@ static void on_hello(void *arg, struct gate_process *p, const char *name, uint32
 
 static void on_changed(struct gate_process *p)
 {
+    gpu_job_read_claims(p);
     gpu_tenant_wake(p->tenant);
 }
 

@@ -53,8 +53,6 @@ static int acquire_lease(void *arg, struct err *e)
 static int64_t idle_timeout(void *arg)
 {
     struct gpu_job *job = arg;
-    if (loan_status(&job->loan)->suspending)
-        return INT64_MAX;
     if (job->contended_us) /* -1 ends the lease although it is in use */
         return sys.mono_us() - job->contended_us > BACKGROUND_GRACE_US &&
                        gpu_tenant_can_checkpoint(&job->tenant)

@@ -52,7 +52,7 @@ bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t)
 
 static bool sees_several(const struct gate_process *p)
 {
-    return __builtin_popcountll(p->devices) != 1;
+    return __builtin_popcountll(p->devices) != 1 || p->claimable;
 }
 
 static bool names_another_gpu(const struct gate_process *p)
