@@ -176,9 +176,11 @@ static bool grant_if_it_fits(struct sched *s, int64_t now, struct cell *c)
 /* ---- planning ---- */
 
 static uint32_t missing_share(const struct sched *s, const struct cell *c, const struct node *n,
-                              unsigned device)
+                              unsigned device, enum horizon horizon)
 {
     uint32_t has = own_share(s, c, n, device) + n->left[device] + n->surplus[device];
+    if (horizon != HORIZON_NOW)
+        has += n->deferred[device];
     return wanted_share(c) > has ? wanted_share(c) - has : 0;
 }
 
@@ -212,7 +214,8 @@ static bool rate_option(struct sched *s, int64_t now, const struct cell *c, stru
     bool moves = must_move(s, c, n, device);
     if (moves && (horizon != HORIZON_NOW || !may_move(s, now, c)))
         return false;
-    if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device), horizon, &victims))
+    if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device, horizon), horizon,
+                        &victims))
         return false;
     option->cost = victims.cost + (required_devices(s, c) >> device & 1 ? 0 : MOVE_COST);
     if (moves)
@@ -280,24 +283,32 @@ void planner_demand_release(struct sched *s, struct kernel *k)
                                               .devices = k->left});
 }
 
-/* Its memory counts as coming free on all of its devices. */
-static void take_victim(struct sched *s, int64_t now, struct node *n, const struct victim *v)
+/* Its memory counts as coming free on all of its devices. Beyond HORIZON_NOW a running cell is only
+ * reserved, or it would lose time and credit while the request still waits for other cells. */
+static void take_victim(struct sched *s, int64_t now, struct node *n, const struct victim *v,
+                        enum horizon horizon)
 {
+    bool runs = v->cell && !cell_is_leaving(v->cell);
+    uint16_t *freed = runs && horizon != HORIZON_NOW ? n->deferred : n->surplus;
     uint64_t devices = v->cell ? v->cell->devices : v->kernel->left;
     for (; devices; devices &= devices - 1)
-        n->surplus[__builtin_ctzll(devices)] += (uint16_t)v->share;
+        freed[__builtin_ctzll(devices)] += (uint16_t)v->share;
     v->kernel->planned_pass = s->planner.pass;
     if (!v->cell)
         planner_demand_release(s, v->kernel);
-    else if (v->horizon == HORIZON_NOW && !cell_is_leaving(v->cell))
+    else if (runs && horizon == HORIZON_NOW)
         suspension_preempt(s, now, v->cell, false);
 }
 
 /* Memory that is coming free is promised first, so that the free part can serve others now. */
-static void promise(struct sched *s, const struct cell *c, struct node *n, unsigned device)
+static void promise(struct sched *s, const struct cell *c, struct node *n, unsigned device,
+                    enum horizon horizon)
 {
     uint32_t own = own_share(s, c, n, device);
     uint32_t lacking = wanted_share(c) > own ? wanted_share(c) - own : 0;
+    uint32_t later = horizon == HORIZON_NOW ? 0 : MIN(lacking, n->deferred[device]);
+    n->deferred[device] -= (uint16_t)later;
+    lacking -= later;
     uint32_t coming = lacking < n->surplus[device] ? lacking : n->surplus[device];
     struct sched_need free = {.devices = 1, .share = lacking - coming};
     n->surplus[device] -= (uint16_t)coming;
@@ -314,14 +325,15 @@ static bool clear_device(struct sched *s, int64_t now, const struct cell *c, str
                          unsigned device, enum horizon horizon)
 {
     struct victims victims;
-    if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device), horizon, &victims))
+    if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device, horizon), horizon,
+                        &victims))
         return false; /* the victims on another device of the plan were needed here too */
     bool trimming_may_help = victims.cost && victims.trimmable && wanted_share(c) < SCHED_WHOLE;
     if (trimming_may_help && !planner_reached(s, now, c->waiting_since + SCHED_TRIM_US))
         return false;
     for (uint32_t i = 0; i < victims.count; i++)
-        take_victim(s, now, n, &victims.items[i]);
-    promise(s, c, n, device);
+        take_victim(s, now, n, &victims.items[i], horizon);
+    promise(s, c, n, device, horizon);
     return true;
 }
 
@@ -351,7 +363,8 @@ static void blame_refusals(struct sched *s, int64_t now, const struct cell *c, s
     struct victims victims;
     for (uint64_t rest = plan.devices; rest; rest &= rest - 1) {
         unsigned device = (unsigned)__builtin_ctzll(rest);
-        if (!victims_choose(s, now, c, plan.node, device, missing_share(s, c, plan.node, device),
+        if (!victims_choose(s, now, c, plan.node, device,
+                            missing_share(s, c, plan.node, device, HORIZON_REFUSED),
                             HORIZON_REFUSED, &victims))
             continue;
         for (uint32_t i = 0; i < victims.count; i++)
@@ -597,7 +610,7 @@ void planner_end(struct sched *s)
             struct sched_need promised = {.devices = 1, .share = n->promised[device]};
             if (promised.share)
                 place_give(n, &promised, 1ULL << device);
-            n->promised[device] = n->surplus[device] = 0;
+            n->promised[device] = n->surplus[device] = n->deferred[device] = 0;
         }
         engine_changed(s, i);
     }

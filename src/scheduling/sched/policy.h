@@ -116,6 +116,7 @@ struct node {
     /* During a pass of the planner, in thousandths: taken from `left` for waiting requests, and
      * coming free but not promised yet. */
     uint16_t promised[SCHED_DEVICES], surplus[SCHED_DEVICES];
+    uint16_t deferred[SCHED_DEVICES];   /* like `surplus`, of cells that keep running for now */
     uint64_t avoided;                   /* see sched_avoid() */
     int64_t short_since[SCHED_DEVICES]; /* it has lacked headroom since then; 0: it does not */
     int64_t cutoff[SCHED_DEVICES];      /* cells that arrive until then go before suspended runs */
