@@ -9,7 +9,9 @@
 #include "lease/allowance.h"
 
 #define KILL_AFTER_US (60 * SCHED_SECOND)
-#define PAUSE_WAIT_US (2 * SCHED_SECOND) /* for a pause to start, before a warning is sent */
+#define SAVE_WAIT_US (300 * SCHED_SECOND) /* for a run that steps aside, whatever it has offered \
+                                           */
+#define PAUSE_WAIT_US (2 * SCHED_SECOND)  /* for a pause to start, before a warning is sent */
 #define YIELD_GRACE_S 30
 
 struct pending_kill {
@@ -134,8 +136,8 @@ static void enforce_reservations(struct lease *lease, int64_t now_us)
     int64_t elapsed_us = now_us - d->since_us;
     if (loan_status(&lease->loan)->preempting)
         return; /* revocation.c has the deadline for that */
-    if (loan_status(&lease->loan)->suspending)
-        return; /* lease_check_suspension() has the deadline for that */
+    if (loan_status(&lease->loan)->suspending && elapsed_us < SAVE_WAIT_US)
+        return;
     if (d->step == DISPLACEMENT_STARTED && elapsed_us > PAUSE_WAIT_US)
         send_demand(lease, "warn", reservation);
     else if (d->step == DISPLACEMENT_WARNED && elapsed_us > YIELD_GRACE_S * SCHED_SECOND)
