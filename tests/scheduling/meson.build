@@ -1,4 +1,5 @@
 unit_tests += {
+  'tests/scheduling/broker/test_broker_suspension.c': broker,
   'tests/scheduling/broker/test_rule.c': broker,
   'tests/scheduling/broker/test_site_usage.c': broker,
   'tests/scheduling/broker/test_token.c': broker,
@@ -14,6 +15,7 @@ unit_tests += {
   'tests/scheduling/sched/test_sched.c': sched,
   'tests/scheduling/sched/test_sched_random.c': sched,
   'tests/scheduling/sched/test_sched_sharing_random.c': sched,
+  'tests/scheduling/sched/test_sched_suspension.c': sched,
 }
 fuzz_targets += {
   'tests/scheduling/broker/fuzz_broker.c': broker,

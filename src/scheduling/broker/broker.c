@@ -44,7 +44,7 @@ static void poll_devices(struct broker *b)
     running_usage_publish(b);
 }
 
-static void on_tick(void *arg)
+void broker_tick(void *arg)
 {
     struct broker *b = arg;
     int64_t now = sys.mono_us();
@@ -182,7 +182,8 @@ int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker *
     uv_poll_init(loop, b->acceptor, b->listener.fd);
     b->acceptor->data = b;
     b->tick_us = sys.mono_us();
-    b->ticker = loop_timer_start(loop, 0, TICK_MS, on_tick, b); /* polls, then starts accepting */
+    b->ticker =
+        loop_timer_start(loop, 0, TICK_MS, broker_tick, b); /* polls, then starts accepting */
     *ret = b;
     return 0;
 }

@@ -165,6 +165,9 @@ void lease_settle(struct lease *lease);                          /* charges unpa
 /* Counts a suspension as failed if the client has not answered in time. */
 void lease_check_suspension(struct lease *lease);
 
+/* broker.c */
+void broker_tick(void *arg); /* the periodic work of the broker `arg`; its ticker calls this */
+
 /* publish.c */
 void publish_now(struct broker *b); /* records and announces what has changed */
 void publish_soon(struct broker *b);

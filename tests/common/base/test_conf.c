@@ -153,6 +153,8 @@ static void test_bad_flags(void **state)
         {"--log=xml", NULL, "--log: \"xml\" is not one of text|json"},
         {"--history-limit=lots", NULL, "must be auto or a whole number"},
         {"--log=tex", NULL, "not one of"},
+        {"--lend-max-loss=0", NULL, "is not a percentage from 1 to 100"},
+        {"--lend-max-loss=101", NULL, "is not a percentage from 1 to 100"},
         {"--lend-policy=fifo", NULL, "\"fifo\" is not one of interactive|on-demand|fair-share|las"},
         {"--no-grace", NULL, "--no-grace is not an option; --grace SECONDS is"},
         {"--no-terminals=1", NULL, "--no-terminals takes no value"},

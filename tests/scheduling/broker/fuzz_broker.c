@@ -1,6 +1,7 @@
 /* A broker with simulated devices and two clients. Each input line is a JSON message, or one of
- * "s" (switch clients), "d" (disconnect), "t" (let time pass) and "r" (restart the broker).
- * No device may ever be reserved beyond its capacity. fuzz_frame.c covers the framing. */
+ * "s" (switch clients), "d" (disconnect), "t" (let time pass), "T" (let a suspension time out) and
+ * "r" (restart the broker). No device may ever be reserved beyond its capacity. fuzz_frame.c covers
+ * the framing. */
 #include <string.h>
 #include <sys/socket.h>
 
@@ -63,6 +64,17 @@ static void disconnect(int index)
     close(peers[index]);
 }
 
+/* The input cannot guess a token, so "declined": 1 stands for the current one. */
+static void fill_in_token(json_t *message)
+{
+    list_foreach(it, &broker->leases)
+    {
+        const struct lease *lease = container_of(it, struct lease, link);
+        if (lease->decision.suspend && json_get_int(message, "declined", 0) == 1)
+            json_object_set_new(message, "declined", json_integer(lease->decision.suspend));
+    }
+}
+
 static void send_line(int index, const char *line, size_t length)
 {
     autojson json_t *message = NULL;
@@ -71,6 +83,7 @@ static void send_line(int index, const char *line, size_t length)
     if (json_parse(line, length, &message, NULL) < 0)
         return;
     IGNORE_RESULT(lease_decision_decode(message, &decision, NULL)); /* the shim's parser */
+    fill_in_token(message);
     account_get(broker, geteuid())->budget_us = 0;
     if (!clients[index]) {
         REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0);
@@ -112,6 +125,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         } else if (*line == 't') {
             __atomic_add_fetch(&now_us, 2 * SCHED_SECOND, __ATOMIC_RELAXED);
             lend_look(broker->lend);
+        } else if (*line == 'T') {
+            __atomic_add_fetch(&now_us, 100 * SCHED_SECOND, __ATOMIC_RELAXED);
+            list_foreach(it, &broker->leases)
+                lease_check_suspension(container_of(it, struct lease, link));
         } else if (*line == 'r' && !restarts++) {
             disconnect(0);
             disconnect(1);

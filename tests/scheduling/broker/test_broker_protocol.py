@@ -102,6 +102,32 @@ def test_leases_survive_the_broker_and_their_connection(start, end):
     assert waiter.expect("granted")["devices"] == 1
 
 
+@pytest.mark.parametrize("crash", ["saving", "stepped aside"])
+def test_a_suspension_survives_a_crash_of_the_broker(start, crash):
+    broker = start(lend_preempt=1, lend_savepoints="always", lend_max_loss=50)
+    trainer, student = BrokerClient(broker), BrokerClient(broker)
+    assert {"suspends": True, "savepoints": "always", "max_loss": 50}.items() <= trainer.status().items()
+    offer = {"offered": 1, "save_us": 1000, "restart_us": 1000}
+    serial = trainer.acquire(**offer)["serial"]
+    student.acquire(kernel="cell")
+    trainer.expect("suspend", granted=1)
+    assert "stepping aside" in broker.run("devices").stdout
+    broker.kill()
+
+    student = BrokerClient(broker.start())
+    assert "granted" not in student.acquire(kernel="cell")
+    trainer = BrokerClient(broker)
+    trainer.serial = serial
+    if crash == "saving":
+        trainer.send(op="report", kernel="k", serial=serial, state=HOLDS, **offer)
+        trainer.expect("suspend", granted=1)
+    assert "granted" not in trainer.acquire(suspended=serial)
+    student.expect("granted")
+    assert "stepped aside, position 1" in broker.run("devices").stdout
+    student.release(kernel="cell")
+    trainer.expect("granted")
+
+
 def test_grant_waits_until_it_is_recorded(start):
     broker = start()
     client = BrokerClient(broker)

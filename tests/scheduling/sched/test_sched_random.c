@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "sched/need.h"
+#include "sched/suspension.h"
 
 #define MINUTE (60 * SCHED_SECOND)
 
@@ -18,7 +19,7 @@
 #define USERS 4
 #define LIMITED 1001
 
-enum life { GONE, IDLE, WAITS, STARTS, RUNS, PAUSES };
+enum life { GONE, IDLE, WAITS, STARTS, RUNS, PAUSES, SUSPENDS };
 
 struct player { /* a kernel and its cell */
     enum life life;
@@ -48,7 +49,7 @@ struct game {
     uint32_t watched_cell, nwatched;
     bool holds; /* the policy lets idle kernels keep devices */
     int64_t now;
-    uint64_t random, hash, starts;
+    uint64_t random, hash, starts, suspensions;
     double held;
 };
 
@@ -188,6 +189,10 @@ static void obey(void *arg, const struct sched_action *a)
         check(p->life == RUNS, g, "a cell that does not run is paused");
         p->served += g->now - p->began;
         p->life = PAUSES;
+    } else if (a->act == SCHED_SUSPEND) {
+        check(p->life == RUNS, g, "a cell that does not run is suspended");
+        p->life = SUSPENDS;
+        g->suspensions++;
     } else {
         check(p->life == WAITS && p->paused == (a->act == SCHED_RESUME), g, "it did not wait");
         g->starts++;
@@ -244,6 +249,19 @@ static void play_end(struct game *g, struct player *p)
     sched_ended(g->s, g->now, p->cell);
 }
 
+static void play_suspension(struct game *g, struct player *p)
+{
+    if (draw(g, 4) == 0) {
+        p->life = RUNS;
+        sched_suspend_failed(g->s, g->now, p->cell);
+        return;
+    }
+    sched_suspended(g->s, g->now, p->cell);
+    play_end(g, p);
+    if (draw(g, 4) == 0)
+        sched_forget_run(g->s, g->now, p->kernel);
+}
+
 /* Who waits for long has all processes leave that are idle: that is up to the scheduler's driver.
  */
 static void play_left(struct game *g)
@@ -283,9 +301,14 @@ static void play(struct game *g, struct player *p, bool more)
         p->life = RUNS;
         p->began = g->now;
         sched_began(g->s, g->now, p->cell);
+        if (p->kernel % 2 && sched_may_suspend(&g->conf))
+            sched_offer(g->s, g->now, p->kernel, &(struct sched_suspension){SCHED_SECOND, MINUTE});
         break;
     case RUNS:
         play_end(g, p);
+        break;
+    case SUSPENDS:
+        play_suspension(g, p);
         break;
     case PAUSES:
         give(g, p);
@@ -341,6 +364,7 @@ static uint64_t play_game(const struct sched_policy *policy, uint64_t seed, uint
         !strcmp(sched_policy_name(policy), "reserve") || !strcmp(sched_policy_name(policy), "cull");
     if (seed == LIMITED)
         g.conf.limit.at_once = (struct sched_need){.devices = 10, .share = SCHED_WHOLE};
+    g.conf.savepoints = seed % 2 ? SCHED_SAVEPOINTS_ALWAYS : SCHED_SAVEPOINTS_AUTO;
     g.s = sched_new(&g.conf, obey, &g);
     for (uint32_t i = 0; i < NODES; i++) {
         g.sizes[i] = (struct sched_size){seed % 2 ? 8
@@ -380,6 +404,7 @@ static uint64_t play_game(const struct sched_policy *policy, uint64_t seed, uint
           "nobody waited for long");
     check(t.queued > 0 && g.starts > steps / 20, &g, "hardly anything has happened");
     check(strcmp(sched_policy_name(policy), "las") || t.pauses > 0, &g, "nothing was paused");
+    check(seed != 1 || !sched_may_suspend(&g.conf) || g.suspensions, &g, "nothing was suspended");
     for (uint32_t i = 0; i < NODES; i++)
         check(g.cores[i] == g.sizes[i].cores && g.memory[i] == g.sizes[i].memory, &g, "a leak");
     sched_free(g.s);

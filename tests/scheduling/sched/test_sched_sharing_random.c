@@ -1,5 +1,5 @@
-/* Seeded schedules of allocations, frees, kills and preemptions in virtual time. The test keeps its
- * own account of the memory on each GPU, in thousandths. */
+/* Seeded schedules of allocations, frees, kills, pauses and suspensions in virtual time. The test
+ * keeps its own account of the memory on each GPU, in thousandths. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "sched/sharing.h"
+#include "sched/suspension.h"
 
 #define SCHEDULES 10000
 #define TENANTS_MAX 8
@@ -36,6 +37,9 @@ struct tenant {
     int64_t step_at, evicted_at, trimmed_at; /* its timers */
     int64_t work, steps, pauses;             /* of the current cell */
     bool has_cell, refused;
+    int64_t saved_at; /* the timer of a suspension, during which it keeps running */
+    int64_t arrivals; /* the world's, when its cell was submitted */
+    bool offers, restoring;
 };
 
 struct world {
@@ -43,12 +47,13 @@ struct world {
     struct tenant tenants[TENANTS_MAX];
     uint32_t count, gpus;
     uint64_t random, seed;
-    int64_t now;
+    int64_t now, arrivals; /* the latter counts submitted cells */
     bool preempts, all_swappable, multi_gpu;
 };
 
 static struct {
-    uint64_t evictions, pauses, moves, trims, refusals, kills, concurrent;
+    uint64_t evictions, pauses, moves, trims, refusals, kills, concurrent, suspensions,
+        failed_saves;
 } seen;
 
 #define CHECK(w, condition)                                                    \
@@ -102,7 +107,7 @@ static void on_action(void *arg, const struct sched_action *a)
         t->step_at = w->now;
     } else if (a->act == SCHED_PAUSE) {
         CHECK(w, t->phase == RUNNING || t->phase == GROWING);
-        CHECK(w, t->traits.eviction == SCHED_EVICTION_CHEAP);
+        CHECK(w, t->traits.eviction == SCHED_EVICTION_CHEAP && t->saved_at == NEVER);
         if (t->phase == RUNNING) {
             t->work_left -= w->now - t->since;
             t->waiting_since = w->now;
@@ -111,6 +116,10 @@ static void on_action(void *arg, const struct sched_action *a)
         t->step_at = w->now + copy_time(t);
         t->pauses++;
         seen.pauses++;
+    } else if (a->act == SCHED_SUSPEND) {
+        CHECK(w, w->preempts && t->offers && !t->restoring && t->saved_at == NEVER);
+        CHECK(w, t->phase == RUNNING || t->phase == GROWING);
+        t->saved_at = w->now + roll(w, 2000) * MS;
     } else if (a->act == SCHED_RESIZED) {
         t->reserved = sched_share(w->sched, a->cell);
         if (t->phase == GROWING && t->reserved >= t->wanted) {
@@ -140,6 +149,18 @@ static void shrink(struct world *w, struct tenant *t)
         sched_shrink(w->sched, w->now, t->kernel, t->memory);
 }
 
+static void enqueue(struct world *w, struct tenant *t)
+{
+    describe(w, t);
+    t->phase = WAITING;
+    t->waiting_since = w->now;
+    t->has_cell = true;
+    sched_require(w->sched, t->kernel, t->home);
+    int64_t cell = sched_submit(w->sched, w->now, t->kernel, &t->need, 0, NULL);
+    CHECK(w, cell >= 0);
+    t->cell = (uint32_t)cell;
+}
+
 static void submit(struct world *w, struct tenant *t)
 {
     uint32_t kind = roll(w, 20), bound = (uint32_t)__builtin_popcountll(t->home);
@@ -153,16 +174,10 @@ static void submit(struct world *w, struct tenant *t)
         t->need.share = 500;
     if (t->need.devices > 1)
         t->traits.movable = 0;
+    t->arrivals = ++w->arrivals;
     t->steps_left = 1 + (int)roll(w, 4);
     t->work = t->steps = t->pauses = t->work_left = 0;
-    describe(w, t);
-    t->phase = WAITING;
-    t->waiting_since = w->now;
-    t->has_cell = true;
-    sched_require(w->sched, t->kernel, t->home);
-    int64_t cell = sched_submit(w->sched, w->now, t->kernel, &t->need, 0, NULL);
-    CHECK(w, cell >= 0);
-    t->cell = (uint32_t)cell;
+    enqueue(w, t);
 }
 
 static void work(struct world *w, struct tenant *t)
@@ -177,7 +192,7 @@ static void close_tenant(struct world *w, struct tenant *t)
     bool had_cell = t->has_cell;
     t->resident = 0;
     t->has_cell = false;
-    t->step_at = t->evicted_at = t->trimmed_at = NEVER;
+    t->step_at = t->evicted_at = t->trimmed_at = t->saved_at = NEVER;
     if (had_cell)
         sched_ended(w->sched, w->now, t->cell);
     t->phase = DONE;
@@ -186,8 +201,11 @@ static void close_tenant(struct world *w, struct tenant *t)
 
 static void end_cell(struct world *w, struct tenant *t)
 {
-    /* No thrashing: a pause follows a full turn, or an allocation that did not fit. */
-    CHECK(w, t->pauses <= 2 * (t->work / SCHED_QUANTUM_US + t->steps) + 1);
+    /* No thrashing: a pause follows a full turn or an allocation that did not fit, or serves a new
+     * cell. */
+    int64_t arrivals = w->arrivals - t->arrivals;
+    CHECK(w, t->pauses <= 2 * (t->work / SCHED_QUANTUM_US + t->steps) + arrivals + 1);
+    t->saved_at = NEVER;
     if (!--t->cells_left) {
         close_tenant(w, t);
         return;
@@ -251,6 +269,10 @@ static void advance(struct world *w, struct tenant *t)
         sched_began(w->sched, w->now, t->cell);
         sched_set_preemptible(w->sched, t->cell, t->traits.eviction == SCHED_EVICTION_CHEAP);
         describe(w, t);
+        t->restoring = false;
+        if (t->offers)
+            sched_offer(w->sched, w->now, t->kernel,
+                        &(struct sched_suspension){SECOND / 2, SECOND / 2});
     } else if (t->phase == GROWING) {
         finish_growth(w, t);
     } else if (t->phase == PAUSING) {
@@ -261,6 +283,28 @@ static void advance(struct world *w, struct tenant *t)
     } else {
         take_step(w, t);
     }
+}
+
+/* A cell that waits for memory cannot reach its savepoint. */
+static void finish_saving(struct world *w, struct tenant *t)
+{
+    t->saved_at = NEVER;
+    if (t->phase == GROWING || roll(w, 5) == 0) {
+        seen.failed_saves++;
+        sched_suspend_failed(w->sched, w->now, t->cell);
+        return;
+    }
+    seen.suspensions++;
+    t->pauses++;
+    t->work_left -= w->now - t->since;
+    t->resident = 0;
+    t->step_at = NEVER;
+    t->restoring = true;
+    if (t->traits.elastic)
+        t->need.share = 1; /* the scheduler remembers how much it needs */
+    sched_suspended(w->sched, w->now, t->cell);
+    sched_ended(w->sched, w->now, t->cell);
+    enqueue(w, t);
 }
 
 static void finish_eviction(struct world *w, struct tenant *t)
@@ -308,8 +352,9 @@ static void check_gpu(struct world *w, uint64_t gpu)
         running += has_grant;
         elastic += has_grant && t->traits.elastic;
         is_wanted |= t->phase == WAITING && !t->resident && (t->home | t->traits.movable) & gpu;
-        in_transit |= t->phase == PAUSING || t->evicted_at != NEVER || t->trimmed_at != NEVER ||
-                      t->phase == GROWING || (t->phase == WAITING && t->resident);
+        in_transit |= t->saved_at != NEVER || t->phase == PAUSING || t->evicted_at != NEVER ||
+                      t->trimmed_at != NEVER || t->phase == GROWING ||
+                      (t->phase == WAITING && t->resident);
     }
     CHECK(w, memory <= SCHED_WHOLE);
     CHECK(w, charged <= SCHED_WHOLE && (!elastic || charged + elastic > SCHED_WHOLE));
@@ -324,7 +369,7 @@ static bool run_next_event(struct world *w)
     struct tenant *next = NULL;
     int64_t at = NEVER;
     for (struct tenant *t = w->tenants; t < w->tenants + w->count; t++) {
-        const int64_t timers[] = {t->step_at, t->evicted_at, t->trimmed_at};
+        const int64_t timers[] = {t->step_at, t->evicted_at, t->trimmed_at, t->saved_at};
         for (size_t i = 0; i < COUNTOF(timers); i++)
             if (timers[i] < at) {
                 at = timers[i];
@@ -343,6 +388,8 @@ static bool run_next_event(struct world *w)
         advance(w, next);
     else if (next->evicted_at == at)
         finish_eviction(w, next);
+    else if (next->saved_at == at)
+        finish_saving(w, next);
     else
         finish_trim(w, next);
     return true;
@@ -373,6 +420,8 @@ static void set_up(struct world *w)
                              .traits.movable = swappable && can_move ? (1ULL << w->gpus) - 1 : 0,
                              .cells_left = 1 + (int)roll(w, 4),
                              .step_at = roll(w, 30000) * MS,
+                             .offers = w->seed % 2 && roll(w, 3),
+                             .saved_at = NEVER,
                              .evicted_at = NEVER,
                              .trimmed_at = NEVER};
     }
@@ -396,6 +445,7 @@ static void test_seeded_schedules(void **state)
     }
     assert_true(seen.evictions && seen.pauses && seen.moves && seen.trims);
     assert_true(seen.refusals && seen.kills && seen.concurrent);
+    assert_true(seen.suspensions && seen.failed_saves);
 }
 
 int main(void)
