@@ -9,8 +9,7 @@
 #include "lease/allowance.h"
 
 #define KILL_AFTER_US (60 * SCHED_SECOND)
-#define SAVE_WAIT_US (300 * SCHED_SECOND) /* for a run that steps aside, whatever it has offered \
-                                           */
+#define SAVE_WAIT_US (300 * SCHED_SECOND) /* at most, for a run that is stepping aside */
 #define PAUSE_WAIT_US (2 * SCHED_SECOND)  /* for a pause to start, before a warning is sent */
 #define YIELD_GRACE_S 30
 

@@ -115,7 +115,7 @@ enum method turns_method(const struct sched *s, int64_t now, const struct cell *
                          bool needs_memory);
 int64_t turns_cost(const struct sched *s, const struct cell *c, enum method method);
 /* Charges a hand-over to a run that has had `served` microseconds of service. */
-void turns_charge(const struct sched *s, struct run *run, int64_t served, int64_t loss_us);
+void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, int64_t loss_us);
 bool turns_apply(const struct sched *s, const struct cell *c); /* whether its turn ever ends */
 int64_t turns_length(const struct sched *s, int64_t now, const struct cell *c); /* a whole turn */
 /* Returns from when the running cell can be preempted, if a policy asks for that. */

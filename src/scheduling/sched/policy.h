@@ -12,7 +12,7 @@
 enum cell_state { CELL_FREE, CELL_WAITS, CELL_STARTS, CELL_RUNS, CELL_PAUSING, CELL_PAUSED };
 
 /* What preemption has done to a run so far. It outlasts a suspension. */
-struct run {
+struct sched_run {
     int64_t paid_at;   /* the service that pays for its hand-overs; any beyond that is credit */
     int64_t away_us;   /* how long the last hand-over kept it from running */
     int64_t retry_at;  /* it is not told to suspend before this time */
@@ -21,7 +21,7 @@ struct run {
 };
 
 /* A run between its suspension and its next offer. */
-struct absence {
+struct sched_absence {
     bool active;
     int64_t began;      /* when it was told to suspend */
     int64_t productive; /* its service until then */
@@ -30,7 +30,7 @@ struct absence {
     uint32_t node, share;
     uint64_t devices;
     /* what the kernel's next cell inherits */
-    struct run run;
+    struct sched_run run;
     int64_t served, submitted;
 };
 
@@ -60,7 +60,7 @@ struct cell {
     uint64_t claim;        /* devices of `claim_node` that are being cleared for it */
     uint32_t claim_node;
     /* preemption */
-    struct run run;
+    struct sched_run run;
     bool suspending;            /* it has been told to suspend, and is still in CELL_RUNS */
     int64_t preempted_at;       /* when it was last told to pause or suspend */
     struct sched_need expected; /* its part of the node's `coming` while it leaves */
@@ -90,7 +90,7 @@ struct kernel {
     struct cell *cell; /* NULL: it has none */
     bool has_offer;
     struct sched_suspension offer; /* the latest, also after it was withdrawn */
-    struct absence absence;
+    struct sched_absence absence;
 };
 
 struct node {

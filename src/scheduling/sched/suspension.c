@@ -73,15 +73,15 @@ void sched_suspended(struct sched *s, int64_t now, uint32_t cell)
     engine_account(s, now);
     int64_t began = c->suspending ? c->preempted_at : now;
     int64_t allowance = RESTORE_FACTOR * k->offer.restart_us + RESTORE_MARGIN_US;
-    c->run = (struct run){.paid_at = c->run.paid_at, .had_turn = true};
+    c->run = (struct sched_run){.paid_at = c->run.paid_at, .had_turn = true};
     k->has_offer = false;
-    k->absence = (struct absence){.active = true,
-                                  .began = began,
-                                  .productive = cell_served(c, began),
-                                  .expires_at = cell_served(c, now) + allowance,
-                                  .share = c->need.devices == 1 ? c->need.share : 0,
-                                  .node = c->node,
-                                  .devices = c->devices};
+    k->absence = (struct sched_absence){.active = true,
+                                        .began = began,
+                                        .productive = cell_served(c, began),
+                                        .expires_at = cell_served(c, now) + allowance,
+                                        .share = c->need.devices == 1 ? c->need.share : 0,
+                                        .node = c->node,
+                                        .devices = c->devices};
     admit_until(s, c, now + k->offer.restart_us);
 }
 
@@ -89,13 +89,13 @@ void sched_suspended(struct sched *s, int64_t now, uint32_t cell)
 
 bool suspension_is_returning(const struct sched *s, int64_t now, const struct cell *c)
 {
-    const struct absence *absence = &kernel_of(s, c)->absence;
+    const struct sched_absence *absence = &kernel_of(s, c)->absence;
     return absence->active && cell_served(c, now) < absence->expires_at;
 }
 
 int64_t suspension_cutoff(const struct sched *s, const struct cell *c)
 {
-    const struct absence *absence = &kernel_of(s, c)->absence;
+    const struct sched_absence *absence = &kernel_of(s, c)->absence;
     int64_t cutoff = c->waiting_since;
     assert(absence->active);
     for (uint64_t rest = absence->devices; rest; rest &= rest - 1)
@@ -142,7 +142,7 @@ void sched_forget_run(struct sched *s, int64_t now, uint32_t kernel)
     engine_account(s, now);
     k->absence.active = false;
     if (k->cell && k->cell->state == CELL_WAITS) {
-        k->cell->run = (struct run){0};
+        k->cell->run = (struct sched_run){0};
         k->cell->served = 0;
         k->cell->submitted = k->cell->waiting_since;
         queue_reorder(s, now);

@@ -28,7 +28,7 @@ static int64_t time_to_earn(const struct sched *s, int64_t loss_us)
     return loss_us * 100 / loss_percent(s);
 }
 
-void turns_charge(const struct sched *s, struct run *run, int64_t served, int64_t loss_us)
+void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, int64_t loss_us)
 {
     assert(loss_us >= 0);
     /* Debts do not add up: a cell in debt is paused only for reasons that credit cannot delay. */

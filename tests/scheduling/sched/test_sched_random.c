@@ -355,6 +355,15 @@ static void pass(struct game *g, int64_t us)
     g->now += us;
 }
 
+static void check_preemptions(const struct game *g, uint64_t preemptions)
+{
+    if (strcmp(sched_policy_name(g->policy), "las") != 0)
+        return;
+    check(preemptions > g->suspensions, g, "nothing was paused");
+    check(g->suspensions || g->conf.savepoints == SCHED_SAVEPOINTS_AUTO, g,
+          "nothing was suspended");
+}
+
 /* Returns a hash of all that the scheduler wanted. With an odd seed all nodes are alike, and las
  * keeps one free. With the seed LIMITED no user may have more than a few devices. */
 static uint64_t play_game(const struct sched_policy *policy, uint64_t seed, uint32_t steps)
@@ -403,8 +412,7 @@ static uint64_t play_game(const struct sched_policy *policy, uint64_t seed, uint
     check(g.conf.patience_us != 60 * MINUTE || !in_turn(&g) || g.nwatched > 0, &g,
           "nobody waited for long");
     check(t.queued > 0 && g.starts > steps / 20, &g, "hardly anything has happened");
-    check(strcmp(sched_policy_name(policy), "las") || t.pauses > 0, &g, "nothing was paused");
-    check(seed != 1 || !sched_may_suspend(&g.conf) || g.suspensions, &g, "nothing was suspended");
+    check_preemptions(&g, t.pauses);
     for (uint32_t i = 0; i < NODES; i++)
         check(g.cores[i] == g.sizes[i].cores && g.memory[i] == g.sizes[i].memory, &g, "a leak");
     sched_free(g.s);
