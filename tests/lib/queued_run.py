@@ -51,7 +51,7 @@ class QueuedRun:
                 (folder / name).write_text(text)
         self.env = {**lab.daemon.env, "REITOS_PROTECTION_CHECKS": "on", "REITOS_STATE_AUTOSAVE": "2",
                     "REITOS_PYTHON": str(self.python), "OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "lo",
-                    "PYTHONDONTWRITEBYTECODE": "1", **variables}
+                    **variables}
         self.process = None
 
     def __enter__(self):

@@ -12,6 +12,7 @@
 #include "gate/device_cache.h"
 #include "gate/meter.h"
 #include "gate/returning.h"
+#include "gate/self_restore.h"
 #include "gate/trim.h"
 #include "gate/visible.h"
 
@@ -70,6 +71,7 @@ static int init_for_claims(int (*init)(unsigned), unsigned flags, const char *li
 {
     int result = init(flags);
     if (!result) {
+        snprintf(home_devices, sizeof home_devices, "%s", listed);
         device_count = claims_init(listed);
         device_cache_refresh();
     }
@@ -144,12 +146,15 @@ static void leave_queue(void)
     connection_close();
     gated = false;
     client_page->metered = 0;
+    client_page->drained = 0;
     client_page->flags |= GATE_OPEN | GATE_RESIDENT;
 }
 
 static bool continue_without_shim(void)
 {
-    bool can_continue = client_page->flags & GATE_RESIDENT || (claiming && !has_context);
+    bool can_continue = client_page->flags & GATE_RESIDENT;
+    if (claiming && !can_continue)
+        can_continue = !has_context || self_restore(home_devices);
     client_report(can_continue
                       ? "the GPU scheduler has stopped; continuing without a lease"
                       : "the GPU scheduler has stopped; start reitosd and run this program again");

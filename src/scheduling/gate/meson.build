@@ -7,5 +7,5 @@ gate_common = declare_dependency(include_directories: src,
 gate_sources = gate_common_sources + files('children.c', 'client.c', 'command_line.c',
   'connection.c', 'device_cache.c', 'exports.c', 'hooks.c', 'lookup.c', 'meter.c', 'nvml_index.c',
   'nvml_memory.c', 'own_cache.c', 'pools.c', 'query_cache.c', 'runtime.c', 'thunks.c', 'trim.c')
-gate_sources += files('claims.c', 'returning.c')
+gate_sources += files('claims.c', 'returning.c', 'self_restore.c')
 gate_args = ['-fno-sanitize=all', '-foptimize-sibling-calls', '-g1']

@@ -20,6 +20,11 @@
 #define BACKGROUND_PAUSED_US (SCHED_SECOND / 5)
 #define BACKGROUND_GRACE_US (5 * SCHED_SECOND) /* for its running call, while others wait */
 
+static bool is_run_job(const struct gpu_tenant *tenant)
+{
+    return !strncmp(tenant->loan->kernel, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX));
+}
+
 void job_release(struct gpu_job *job)
 {
     bool granted = loan_state(&job->loan) && loan_status(&job->loan)->granted_us;
@@ -60,6 +65,11 @@ static int64_t idle_timeout(void *arg)
                    : BACKGROUND_PAUSED_US;
     if (residency_is_background(&job->loan))
         return BACKGROUND_IDLE_US;
+    /* Like a running cell, a script keeps the lease of memory that it cannot release. Otherwise it
+     * could not be asked to step aside, and a broker would terminate it during work on the CPU. */
+    bool is_script = is_run_job(&job->tenant) || !list_empty(&job->runs);
+    if (is_script && !gpu_tenant_can_checkpoint(&job->tenant))
+        return INT64_MAX;
     return residency_contended(job->tenant.host->lend, &job->loan) ? IDLE_CONTENDED_US : IDLE_US;
 }
 
@@ -117,11 +127,6 @@ static void request_yield(struct gpu_job *job)
 }
 
 /* ---- processes that choose their own GPUs ---- */
-
-static bool is_run_job(const struct gpu_tenant *tenant)
-{
-    return !strncmp(tenant->loan->kernel, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX));
-}
 
 bool gpu_job_welcome_run(struct gpu_tenant *tenant, struct gate_process *p)
 {

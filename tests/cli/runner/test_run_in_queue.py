@@ -103,6 +103,17 @@ def test_a_queue_that_has_ended_fails_no_script(gpu_lab):
     finish(late)
 
 
+def test_a_paused_script_outlives_the_queue(gpu_lab):
+    lab = gpu_lab(shared=True, lend_preempt=1)
+    script = start(lab)
+    address = evaluate(script, "cu.put(b'mine', 80)")
+    notebook = lab.notebook("p = cu.put(b'cell', 90)")
+    assert script.pid not in lab.cuda.processes(0)
+    os.kill(int(notebook.text("print(os.getppid())")), signal.SIGKILL)
+    assert evaluate(script, f"cu.get({address})") == "mine"
+    finish(script)
+
+
 def test_a_lease_of_cores(gpu_lab):
     lab = gpu_lab()
     first = start(lab, "--need", "cpu=1")

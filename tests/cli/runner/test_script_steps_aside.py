@@ -46,6 +46,26 @@ class Weight:
         return self.value
 '''
 FILES = {"model.py": MODEL, "rate.txt": "0.5"}
+DDP = """
+def prepare(net):
+    return nn.parallel.DistributedDataParallel(net), torch.optim.AdamW(net.parameters(), 0.01)
+"""
+# DDP and torch.optim import the compiler, which makes each start much slower.
+MOMENTUM = """
+class Momentum:
+    def __init__(self, net):
+        self.zero_grad = net.zero_grad
+        self.pairs = [(weight, torch.zeros_like(weight)) for weight in net.parameters()]
+
+    def step(self):
+        for weight, speed in self.pairs:
+            if dist.is_initialized():
+                dist.all_reduce(weight.grad)
+            weight.data -= 0.01 * speed.mul_(0.9).add_(weight.grad)
+
+def prepare(net):
+    return net, Momentum(net)
+"""
 TORCH = '''
 import torch, torch.distributed as dist
 from torch import nn
@@ -53,13 +73,12 @@ from torch.utils.data import DataLoader, TensorDataset
 
 rank = int(os.environ.get("RANK", 0))
 torch.manual_seed(rank)
-model = net = nn.Sequential(nn.Linear(8, 32), nn.BatchNorm1d(32), nn.Dropout(0.2), nn.Linear(32, 1))
+net = nn.Sequential(nn.Linear(8, 32), nn.BatchNorm1d(32), nn.Dropout(0.2), nn.Linear(32, 1))
 if "RANK" in os.environ:
     dist.init_process_group("gloo")
-    model = nn.parallel.DistributedDataParallel(net)
 on_gpu = "REITOS_TEST_GPU" in os.environ
 held = torch.randn(1 << 20).to(f"cuda:{rank}" if on_gpu else "cpu")  # the doubles only copy
-optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+model, optimizer = prepare(net)
 loader = DataLoader(TensorDataset(torch.randn(104, 8), torch.randn(104, 1)), 8, shuffle=True,
                     num_workers=0 if dist.is_initialized() else 1)
 log = open(f"out/log{rank}", "w")
@@ -116,7 +135,7 @@ def test_edits_do_not_reach_a_script_that_has_stepped_aside(gpu_lab):
         run.await_lines()
         take_over(lab, student)()
         run.await_lines()
-        assert len(run.notices()) == run.departures() == 1
+        assert run.departures() == 1 and "Continuing" not in run.read("err")
         release = take_over(lab, student)
         (run.work / "train.py").write_text("not finished (yet")
         (run.work / "model.py").write_text(MODEL.replace("+=", "-="))
@@ -136,7 +155,7 @@ def test_the_other_lines_of_a_shell_script_run_once(gpu_lab):
         run.await_lines()
         take_over(lab, lab.notebook())()
         run.assert_undisturbed()
-        assert len(run.notices()) == run.read("err").count("before") == run.read("err").count("after") == 1
+        assert run.departures() == run.read("err").count("before") == run.read("err").count("after") == 1
         assert (run.work / "train.log").read_text() == run.read("out")
 
 
@@ -207,13 +226,14 @@ def test_a_script_that_would_lose_something_runs_on(gpu_lab, first, reason):
 
 @pytest.mark.extended
 @without_broker
-@pytest.mark.parametrize("ranks", [1, 2])
-def test_pytorch_on_real_cores(gpu_lab, ranks):
-    preemptions = int(os.environ.get("PREEMPTIONS", 20))
+@pytest.mark.parametrize(("ranks", "setup"), [(1, MOMENTUM), (2, DDP)], ids=["script", "torchrun"])
+def test_pytorch_on_real_cores(gpu_lab, ranks, setup):
+    preemptions = 20
     moments = random.Random(ranks)
     lab = gpu_lab(**PREEMPTING)
     student = lab.notebook()
-    run = QueuedRun(lab, TORCH, torch=True, launcher=torchrun() if ranks > 1 else (), CUDA_VISIBLE_DEVICES="")
+    launcher = torchrun() if ranks > 1 else ()
+    run = QueuedRun(lab, setup + TORCH, torch=True, launcher=launcher, CUDA_VISIBLE_DEVICES="")
     with run.start(*ALL_CORES):
         for _ in range(preemptions):
             run.await_lines(moments.randrange(1, 40))
@@ -225,7 +245,7 @@ def test_pytorch_on_real_cores(gpu_lab, ranks):
 def test_a_job_on_both_gpus_steps_aside_for_a_cell(gpu_lab):
     lab = gpu_lab(gpus=2, shared=True, lend_preempt=1, lend_max_loss=100, knobs={"checkpoint_api": False})
     student = lab.notebook()
-    with QueuedRun(lab, TORCH, torch=True, launcher=torchrun(), REITOS_TEST_GPU="1").start() as run:
+    with QueuedRun(lab, MOMENTUM + TORCH, torch=True, launcher=torchrun(), REITOS_TEST_GPU="1").start() as run:
         run.await_lines()
         assert lab.cuda.processes(0) and lab.cuda.processes(1)
         release = take_over(lab, student, "cu.free(cu.put(b'mine', 100))\n")
@@ -240,7 +260,7 @@ def test_a_job_on_both_gpus_steps_aside_for_a_cell(gpu_lab):
 @pytest.mark.extended
 def test_an_interrupt_ends_the_wait_for_a_gpu(gpu_lab):
     lab = gpu_lab(lend_preempt=1, lend_max_loss=100, knobs={"checkpoint_api": False})
-    with QueuedRun(lab, TORCH, torch=True, REITOS_TEST_GPU="1").start() as run:
+    with QueuedRun(lab, MOMENTUM + TORCH, torch=True, REITOS_TEST_GPU="1").start() as run:
         run.await_lines()
         release = take_over(lab, lab.notebook(), "%%reitos gpu=1\n")
         wait_until(lambda: "waits" in lab.states(), "the script to queue again", scaled(600))

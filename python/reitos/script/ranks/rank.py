@@ -496,14 +496,9 @@ class RankProcess:
     def job(self) -> Job:
         return self._job
 
-    @property
-    def pids(self) -> list[int]:
-        """The ranks on this host."""
-        return self._pids
-
     def can_step_aside(self) -> bool:
-        """Returns whether the job is on one host, and still takes savepoints. For any thread."""
-        return not (self._job.spans_hosts or self._obstacle or self._has_left)
+        """Returns whether one launcher has started all ranks, and they still save. For any thread."""
+        return not (self._job.spans_hosts or self._job.folder or self._obstacle or self._has_left)
 
     def vote_to_leave(self, is_ready: bool, seconds: float) -> bool:
         """Returns whether all ranks are ready to end at the savepoint that they have just taken.
@@ -511,6 +506,8 @@ class RankProcess:
         All get the same answer. A rank that does not vote within `seconds` is not ready.
         """
         assert self._meeting
+        if not self.can_step_aside():
+            return False
         topic = f"leave {self._saved_round}"
         try:
             if is_ready:

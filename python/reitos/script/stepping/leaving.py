@@ -18,13 +18,12 @@ from reitos.autosave.preemption_losses import ProcessRule
 from reitos.autosave.running_cell import RunningCell
 from reitos.patches.patching import Patch
 from reitos.script import report
+from reitos.script.stepping.origin import Origin
 from reitos.script.stepping.seat import Seat
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.run import Run
-
-PARENT_S = 60  # for rank 0 to end the ranks that it has started
 
 FORKS = Patch("os.register_at_fork", "In a queue, keeps a script's forked children from holding its place.")
 
@@ -32,17 +31,14 @@ FORKS = Patch("os.register_at_fork", "In a queue, keeps a script's forked childr
 class ScriptRule(ProcessRule):
     """Adds what execve() would lose."""
 
-    def __init__(self, cell: RunningCell, seat: Seat, run: Run) -> None:
+    def __init__(self, cell: RunningCell, origin: Origin) -> None:
         super().__init__(cell)
-        self._origin = seat.origin
-        self._run = run
+        self._origin = origin
+        self.ignored_pids.update(origin.children)
 
     def obstacles(self) -> list[str]:
         if obstacle := self._origin.find_obstacle():
             return [obstacle]
-        self.ignored_pids.update(self._origin.children)
-        if self._run.ranks:
-            self.ignored_pids.update(self._run.ranks.pids)
         return super().obstacles()
 
 
@@ -56,7 +52,7 @@ class Leaving:
         self._cell = cell
         self._preemption = cell.preemption
         self._deadline = 0.0
-        self._preemption.rule = ScriptRule(cell, seat, run)
+        self._preemption.rule = ScriptRule(cell, seat.origin)
         if seat.handover:
             self._preemption.on_return(seat.restart_seconds())
         self._preemption.changed.subscribe(self._send_offer)
@@ -116,9 +112,6 @@ class Leaving:
         ranks = self._run.ranks
         if ranks is None or ranks.job.rank == 0:
             report(message("script-stepped-aside"))
-        elif ranks.job.folder:  # rank 0 starts it again, and Lightning would take its exit for a failure
-            time.sleep(PARENT_S)
-            os._exit(2)
         try:
             with self._cell.files.unobserved():
                 self._seat.leave(self._run.script.text)
