@@ -93,6 +93,7 @@ def main() -> None:
     step, at_start = Step.from_environment(), _modules_of_python()
     script = _read_script(name, arguments, step, handover)
     of_cell, is_new = in_cell.find_attempt(step), os.fstat(int(run_fd)).st_size == 0
+    run = None
     try:
         file = RunFile(run_name, int(run_fd))
         if script.problem and not file.earlier:
@@ -155,5 +156,8 @@ def main() -> None:
                 print("reitos run:", render(reason_of(error), messages.SCRIPT), file=sys.stderr)
         if handover and notify_command and not step:  # a job notifies at its own end
             notify(notify_command, data, script.path, int(time.monotonic() - started), str(error))
+        if handover and run:  # the savepoint may have restored exit handlers, but the script is unfinished
+            run.end_now()
+            os._exit(2)
         sys.exit(2)
     run.execute(code)

@@ -114,7 +114,8 @@ def take_over(lab, student, request=NEEDS_CORE):
     started, released = lab.folder / "started", lab.folder / "released"
     started.unlink(missing_ok=True)
     released.unlink(missing_ok=True)
-    cell = student.c.execute_async(f"{request}open({str(started)!r}, 'w').close()\n{code_waiting_for(released)}")
+    code = f"open({str(started)!r}, 'w').close()\n{code_waiting_for(released)}"
+    cell = student.c.execute_async(request + code)
     wait_until(started.exists, "the cell to start", scaled(600))
 
     def release():
@@ -226,14 +227,15 @@ def test_a_script_that_would_lose_something_runs_on(gpu_lab, first, reason):
 
 @pytest.mark.extended
 @without_broker
-@pytest.mark.parametrize(("ranks", "setup"), [(1, MOMENTUM), (2, DDP)], ids=["script", "torchrun"])
-def test_pytorch_on_real_cores(gpu_lab, ranks, setup):
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("ranks", [2, 1], ids=["torchrun", "script"])
+def test_pytorch_on_real_cores(gpu_lab, ranks):
     preemptions = 20
     moments = random.Random(ranks)
     lab = gpu_lab(**PREEMPTING)
     student = lab.notebook()
     launcher = torchrun() if ranks > 1 else ()
-    run = QueuedRun(lab, setup + TORCH, torch=True, launcher=launcher, CUDA_VISIBLE_DEVICES="")
+    run = QueuedRun(lab, MOMENTUM + TORCH, torch=True, launcher=launcher, CUDA_VISIBLE_DEVICES="")
     with run.start(*ALL_CORES):
         for _ in range(preemptions):
             run.await_lines(moments.randrange(1, 40))
@@ -242,10 +244,12 @@ def test_pytorch_on_real_cores(gpu_lab, ranks, setup):
         assert run.departures() == preemptions
 
 
-def test_a_job_on_both_gpus_steps_aside_for_a_cell(gpu_lab):
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("setup", [MOMENTUM, pytest.param(DDP, marks=pytest.mark.extended)], ids=["own", "ddp"])
+def test_a_job_on_both_gpus_steps_aside_for_a_cell(gpu_lab, setup):
     lab = gpu_lab(gpus=2, shared=True, lend_preempt=1, lend_max_loss=100, knobs={"checkpoint_api": False})
     student = lab.notebook()
-    with QueuedRun(lab, MOMENTUM + TORCH, torch=True, launcher=torchrun(), REITOS_TEST_GPU="1").start() as run:
+    with QueuedRun(lab, setup + TORCH, torch=True, launcher=torchrun(), REITOS_TEST_GPU="1").start() as run:
         run.await_lines()
         assert lab.cuda.processes(0) and lab.cuda.processes(1)
         release = take_over(lab, student, "cu.free(cu.put(b'mine', 100))\n")

@@ -53,10 +53,11 @@ class Seat:
 
     def leave(self, source: str) -> NoReturn:
         """Replaces this program with one that continues the run. Raises OSError."""
+        from reitos._state import memory_file
         count = self.handover.count + 1 if self.handover else 1
         handover = Handover(count, source, self.link.socket.fileno(), sorted(self.origin.children),
                             self.started, time.monotonic(), time.time_ns())
-        with open(os.memfd_create("handover"), "w", encoding="ascii") as file:
+        with open(memory_file("handover"), "w", encoding="ascii") as file:
             json.dump(asdict(handover), file)
             file.seek(0)
             self.origin.restart({VARIABLE: str(file.fileno())}, [file.fileno(), handover.link])
