@@ -106,6 +106,8 @@ def main() -> None:
         from reitos.script import dry_job, run_identity, step_files
         from reitos.script.run import Run
         from reitos.script.step_watch import StepWatch
+        if seat:  # now, while no module beside the script can hide one of Python's
+            from reitos.script.stepping.leaving import Leaving
         run = Run(script, file, data, kernel, int(control), interval, step.rank if step else None)
         if step and step.is_discarded:
             if step.seals:
@@ -140,7 +142,6 @@ def main() -> None:
         elif notify_command:
             _notify_at_end(run, script, notify_command, int(notify_after), data, started)
         if seat and run.cell:
-            from reitos.script.stepping.leaving import Leaving
             Leaving(seat, run, run.cell)
     except (Refused, OSError) as error:
         if dry_run.is_requested():

@@ -76,6 +76,7 @@ def test_it_sees_all_gpus_and_leases_those_that_it_uses(gpu_lab):
     finish(script)
 
 
+@pytest.mark.extended
 def test_signals_end_its_first_wait(gpu_lab):
     lab = gpu_lab()
     finish_cell = lab.occupy(lab.notebook())

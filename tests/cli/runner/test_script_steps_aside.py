@@ -173,6 +173,7 @@ def test_a_signal_ends_the_wait_and_keeps_the_savepoint(gpu_lab, number):
         run.start().assert_undisturbed()
 
 
+@pytest.mark.extended
 def test_it_continues_after_a_crash_of_the_queue(gpu_lab):
     lab = gpu_lab(**PREEMPTING)
     student = lab.notebook()
@@ -191,6 +192,7 @@ def test_it_continues_after_a_crash_of_the_queue(gpu_lab):
         run.assert_undisturbed()
 
 
+@pytest.mark.extended
 def test_a_failed_return_is_reported_and_keeps_the_savepoint(gpu_lab):
     lab = gpu_lab(**PREEMPTING)
     event = lab.folder / "event"
