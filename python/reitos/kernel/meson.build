@@ -18,6 +18,7 @@ kernel_files = files(
   'status_file.py',
   'stepping_aside.py',
   'unfinished.py',
+  'used_paths.py',
 )
 foreach f : kernel_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -61,6 +61,7 @@ class SteppingAside:
         self._request_id = ""
         self._ticket: dict[str, Any] = {}  # of that request, if it continues a cell that has stepped aside
         self._cell: RunningCell | None = None
+        self._is_in_cluster = False
 
     def _report(self, request_id: str, **fields: object) -> None:
         """Sends a message to the shim. For any thread."""
@@ -142,7 +143,8 @@ class SteppingAside:
 
     def _report_offer(self, cell: RunningCell, request_id: str, **events: bool) -> None:
         offer = cell.preemption.offer()
-        self._report(request_id, offer=offer._asdict() if offer else None, **events)
+        obstacle = cell.preemption.find_obstacle()
+        self._report(request_id, offer=offer._asdict() if offer else None, obstacle=obstacle, **events)
 
     # ---- stepping aside ----
 
@@ -152,10 +154,24 @@ class SteppingAside:
         cell = self._cell
         if cell is None or content["request"] != self._request_id:
             self._report(content["request"], offer=None, declined=True)
+        elif "until" not in content:  # a drain asks why the cell stays
+            self._report_offer(cell, self._request_id)
         elif content["until"]:
+            self._is_in_cluster = content.get("in_cluster", False)
             cell.preemption.request(content["until"])
         else:
             cell.preemption.withdraw()
+
+    def _list_paths(self, cell: RunningCell) -> list[str] | None:
+        """Returns the paths that another node must have, or None if the cell is to stay on this one."""
+        if not self._is_in_cluster:
+            return None
+        from reitos.kernel import used_paths
+        try:
+            return used_paths.find(cell, self._ticket.get("paths") or ())
+        except Exception:
+            self._idle.notices.log_error("cannot list the cell's files")
+            return None
 
     def _on_savepoint(self, cell: RunningCell) -> None:
         if not cell.preemption.is_requested:
@@ -170,4 +186,5 @@ class SteppingAside:
         send_ticket(self._kernel, {
             "preemptions": self._ticket.get("preemptions", 0) + 1, "command": savepoint.command,
             "offer": str(offer), "execution": cell.execution.key, "count": cell.count,
-            "cost": cell.schedule.expected_cost, "has_cleared": has_cleared, "has_just_stopped": True})
+            "cost": cell.schedule.expected_cost, "has_cleared": has_cleared, "has_just_stopped": True,
+            "paths": self._list_paths(cell)})

@@ -117,6 +117,17 @@ void kernel_stay(struct kernel *k); /* it serves here after all */
 void kernel_abandon(struct kernel *k);
 /* After KERNEL_LEFT: what waits for it, one after the other; NULL: nothing any more. */
 struct jmsg *kernel_hand_over(struct kernel *k);
+/* Before that. Returns 1 if a cell that has stepped aside is to go along, and describes it in
+ * `result`. What waits behind it is then lent to `pass`, in place of kernel_hand_over(). Returns 0
+ * without such a cell, and an error if it must stay. */
+typedef void kernel_pass_fn(void *arg, struct jmsg *m);
+int kernel_hand_over_cell(struct kernel *k, kernel_pass_fn *pass, void *arg, json_t *result,
+                          struct err *e) WARN_UNUSED;
+bool kernel_has_handed_over_cell(const struct kernel *k); /* another node may be starting it */
+void kernel_pin_cell(struct kernel *k, const char *why);  /* none has, so it continues here */
+/* Sets `need` in `result` to the running cell's resources, and with `now` asks it to step aside.
+ * ERR_BUSY says why it cannot move. */
+int kernel_step_aside(struct kernel *k, bool now, json_t *result, struct err *e) WARN_UNUSED;
 /* This node has lost all others: no process of the kernel runs until it is told to go on. */
 void kernel_freeze(struct kernel *k, int on);
 /* No other node continues its cell before `until_us` (monotonic); see kernel_fence.c. */

@@ -49,6 +49,8 @@ static int read_request(void *arg, struct jmsg *cell, struct cell_request *ret, 
 static bool is_drained(void *arg, struct jmsg *cell)
 {
     const struct kernel *k = arg;
+    if (kernel_relocate_has_cell(k)) /* it counts as running, which a drain does not stop */
+        return false;
     return k->host->drained && kernel_keeps_state(k) && kernel_is_user_code(cell);
 }
 
@@ -175,6 +177,8 @@ bool kernel_waits_asleep(struct kernel *k)
     struct cell_request request;
     struct err e = {0};
     struct jmsg *cell = execq_next_cell(k->queue);
+    if (kernel_relocate_seeks(k))
+        return true;
     if (!suspended_job(cell))
         return false;
     if (k->host->expiring)
@@ -213,6 +217,7 @@ void kernel_lack_report(struct kernel *k, const char *cell, const char *text, bo
 
 void kernel_drain_changed(struct kernel *k)
 {
+    kernel_relocate_allow_retry(k);
     if (admission_awaits_drain(k->admission))
         kernel_retry_admission(k);
 }

@@ -31,6 +31,8 @@ static bool is_plain_cell(struct kernel *k, struct jmsg *m)
 
 bool kernel_gpu_move_helps(struct kernel *k, struct jmsg *m)
 {
+    if (kernel_relocate_has_cell(k)) /* it queues here, and can move from that queue */
+        return false;
     /* A kernel that has just arrived runs one cell here, so that it cannot bounce between nodes. */
     return k->last_cell && can_move(k) && !has_gpu_here(k) && is_plain_cell(k, m);
 }

@@ -633,6 +633,7 @@ void kernel_doze(struct kernel *k)
 void kernel_stay(struct kernel *k)
 {
     kernel_cancel_leaving(k);
+    kernel_relocate_stay(k);
     if (k->state == KSTATE_ASLEEP) {
         kernel_send_held(k);
         kernel_wake(k);
@@ -730,6 +731,7 @@ struct kernel *kernel_new(const struct kernel_host *host, const char *id)
     kernel_lease_init(k);
     kernel_need_init(k);
     kernel_interrupt_init(k);
+    kernel_relocate_init(k);
     kernel_suspend_init(k);
     kernel_continue_init(k);
     kernel_notify_init(k);
@@ -761,6 +763,7 @@ void kernel_free(struct kernel *k)
     kernel_notify_free(k);
     kernel_continue_free(k);
     kernel_suspend_free(k);
+    kernel_relocate_free(k);
     kernel_interrupt_free(k);
     kernel_need_free(k);
     kernel_preempt_free(k);

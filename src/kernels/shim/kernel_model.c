@@ -67,6 +67,7 @@ json_t *kernel_model(const struct kernel *k)
     kernel_need_describe(k, model);
     kernel_preempt_describe(k, model);
     kernel_continue_describe(k, model);
+    kernel_relocate_describe(k, model);
     kernel_fence_describe(k, model);
     kernel_transfer_describe(k, model);
     kernel_sleep_describe(k, model);

@@ -86,6 +86,7 @@ static void on_queue_send(void *arg, struct jmsg *m)
     }
     if (m == execq_running(k->queue)) { /* otherwise it is for a subshell */
         kernel_need_commit(k);
+        kernel_relocate_begin(k, m);
         kernel_lease_begin(k);
         if (!kernel_continue_begin(k, m))
             kernel_notify_begin(k);
@@ -327,8 +328,10 @@ static void abort_later(struct kernel *k)
 void kernel_interrupt(struct kernel *k)
 {
     kernel_continue_overrule(k);
-    if (kernel_preempt_holds_interrupt(k))
+    if (kernel_preempt_holds_interrupt(k) || kernel_has_handed_over_cell(k)) {
+        k->host->changed(k->host->arg, k, 1); /* the interrupt follows the cell to another node */
         return;
+    }
     int rc = execq_interrupt(k->queue);
     abort_later(k);
     kernel_suspend_note_interrupt(k);

@@ -82,6 +82,7 @@ struct kernel {
     struct kernel_lease *lease;
     struct kernel_need *need;
     struct kernel_interrupt *interrupt;
+    struct kernel_relocate *relocate;
     struct kernel_suspend *suspend;
     struct kernel_continue *continuing;
     struct kernel_notify *notify;
@@ -178,7 +179,11 @@ void kernel_preempt_describe(const struct kernel *k, json_t *model);
 /* Asks the running cell to step aside, whatever the scheduler wants. Repeat it while the cell runs.
  * Returns false if it has no offer. */
 bool kernel_preempt_request(struct kernel *k);
-void kernel_preempt_review(struct kernel *k); /* the loan has changed */
+/* Returns why the running cell has no offer, or NULL if it has one. The reason is the kernel's
+ * answer to the previous call. */
+const char *kernel_preempt_obstacle(struct kernel *k);
+bool kernel_preempt_is_interrupted(const struct kernel *k); /* an interrupt awaits its return */
+void kernel_preempt_review(struct kernel *k);               /* the loan has changed */
 /* Takes a message of the kernel. Returns whether an interrupt that was held is due now. */
 bool kernel_preempt_report(struct kernel *k, struct jmsg *message);
 void kernel_preempt_commit(struct kernel *k, json_t *ticket); /* the process ends; adds fields */
@@ -281,6 +286,21 @@ int64_t kernel_notify_started_us(const struct kernel *k);         /* wall clock 
 void kernel_notify_inherit(struct kernel *k, int64_t started_us); /* a cell of another node */
 void kernel_notify(const struct kernel *k, const char *event, const char *error);
 void kernel_notify_reply(const struct kernel *k, const struct jmsg *reply);
+
+/* kernel_relocate.c, which also wakes a process and takes requests from kernel_msg.c */
+void kernel_relocate_init(struct kernel *k);
+void kernel_relocate_free(struct kernel *k);
+void kernel_relocate_describe(const struct kernel *k, json_t *model);
+void kernel_relocate_begin(struct kernel *k, const struct jmsg *cell); /* it goes to the process */
+void kernel_relocate_note_need(const struct kernel *k,
+                               json_t *ticket); /* before the process ends */
+void kernel_relocate_inherit_need(struct kernel *k, const json_t *ticket); /* on the next node */
+void kernel_relocate_seek(struct kernel *k);           /* a suspended cell has just been queued */
+bool kernel_relocate_seeks(const struct kernel *k);    /* until then, it needs no process */
+bool kernel_relocate_has_cell(const struct kernel *k); /* one that has stepped aside is next */
+const char *kernel_relocate_refusal(const struct kernel *k); /* why that must stay; or NULL */
+void kernel_relocate_stay(struct kernel *k);
+void kernel_relocate_allow_retry(struct kernel *k); /* forgets a failed migration */
 
 /* kernel_suspend.c */
 void kernel_suspend_init(struct kernel *k);

@@ -29,6 +29,8 @@ struct kernel_preempt {
     int64_t request_us; /* monotonic; the last kernel_preempt_request() that was sent; or 0 */
     int interrupts;     /* since the cell was asked */
 
+    char *obstacle; /* why the cell has no offer, as last reported; or NULL */
+
     struct jmsg *away; /* its request; or NULL */
     struct loop_timer *poll;
     unsigned polls;
@@ -55,8 +57,8 @@ static void ask(void *arg, int64_t deadline_us)
     if (deadline_us)
         k->preempt->interrupts = 0;
     struct err e = {0};
-    autojson json_t *content =
-        json_pack("{s:s,s:f}", "request", id_of(cell), "until", (double)deadline_us / 1e6);
+    autojson json_t *content = json_pack("{s:s,s:f,s:b}", "request", id_of(cell), "until",
+                                         (double)deadline_us / 1e6, "in_cluster", k->host->others);
     if (kconn_request(k->conn, "reitos_preempt_request", content, &e) < 0)
         log_warn("cannot ask a cell to step aside", "kernel", k->id, "reason", e.msg, NULL);
 }
@@ -73,6 +75,25 @@ bool kernel_preempt_request(struct kernel *k)
         ask(k, now + REQUEST_US);
     }
     return true;
+}
+
+const char *kernel_preempt_obstacle(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    if (kernel_lease_paused(k))
+        return "it is paused for other cells";
+    if (p->suspender.save_us)
+        return NULL;
+    if (p->away || !k->conn)
+        return "it is loading its savepoint";
+    autojson json_t *content = json_pack("{s:s}", "request", id_of(execq_running(k->queue)));
+    IGNORE_RESULT(kconn_request(k->conn, "reitos_preempt_request", content, NULL)); /* repeated */
+    return p->obstacle ? p->obstacle : "it has not reported a checked savepoint";
+}
+
+bool kernel_preempt_is_interrupted(const struct kernel *k)
+{
+    return k->preempt->interrupts > 0;
 }
 
 void kernel_preempt_review(struct kernel *k)
@@ -101,6 +122,7 @@ static void show(struct kernel *k, const char *code, char *text, bool again)
         kernel_show_in(k, p->away, MSG_CELL_STEPPED_ASIDE, code, text, again);
     free(p->text);
     p->text = text;
+    k->host->changed(k->host->arg, k, 0); /* the model says whether the cell is queued */
 }
 
 static bool is_queued(const struct kernel *k)
@@ -234,6 +256,8 @@ bool kernel_preempt_report(struct kernel *k, struct jmsg *message)
         if (p->interrupts)
             return true;
     }
+    free(p->obstacle);
+    p->obstacle = xstrdup(json_get_str(report, "obstacle", NULL));
     publish_offer(p, json_object_get(report, "offer"));
     if (json_get_bool(report, "declined", 0))
         suspender_decline(&p->suspender);
@@ -254,6 +278,7 @@ void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell)
         return; /* the second case includes the request that `away` has replaced */
     stop_following(p);
     suspender_reset(&p->suspender);
+    free(p->obstacle);
     *p = (struct kernel_preempt){.suspender = p->suspender};
 }
 

@@ -3,6 +3,7 @@
  * The kernel decides (reitos.state.idling.idle) and we ask: first whether it may sleep, which may
  * make it save once more; then, with all that clients send held back, that it end itself. So
  * whatever is sent reaches either the process that stays or the next one. */
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -32,6 +33,7 @@ struct kernel_sleep {
     int renews;                  /* it is to sleep and to wake at once */
     int leaves;                  /* ... on another node */
     bool restarted;              /* the user wants its process replaced */
+    bool is_discarded;           /* see discard_unused_process() */
     char *awake;                 /* why it did not sleep when it was idle; or NULL */
     char *refusal;               /* why its last migration failed; or NULL */
     char *checked_cell; /* the ID of the cell of the last kernel_check_movable(); or NULL */
@@ -245,17 +247,35 @@ void kernel_sleep_note_reply(struct kernel *k, const struct jmsg *reply)
     kernel_renew(k);
 }
 
+/* Kills a process that has only restored for a cell that has stepped aside. It has nothing to save,
+ * and may be waiting for a GPU. Returns whether there was one. */
+static bool discard_unused_process(struct kernel *k)
+{
+    bool has_process = k->pid && (k->state == KSTATE_CONNECTING || k->state == KSTATE_READY);
+    if (!has_process || !kernel_relocate_has_cell(k))
+        return false;
+    k->sleep->timer = loop_timer_stop(k->sleep->timer);
+    k->sleep->is_discarded = true;
+    kernel_move(k, KSTATE_DROWSY);
+    execq_ready(k->queue, 0);
+    kproc_signal(k->pid, SIGKILL);
+    return true;
+}
+
 void kernel_leave(struct kernel *k)
 {
+    const char *refusal = kernel_relocate_refusal(k);
     k->sleep->leaves = 1;
     admission_migration_started(k->admission); /* if it has to stay, its cell starts at once */
     if (k->state == KSTATE_ASLEEP)
         kernel_tell(k, KERNEL_LEFT, NULL);
+    else if (refusal)
+        stays_here(k, refusal);
     else if (k->state == KSTATE_STOPPING || k->state == KSTATE_DEAD)
         stays_here(k, "it has stopped");
     else if (k->info && !kernel_keeps_state(k))
         stays_here(k, "it does not save its state");
-    else
+    else if (!discard_unused_process(k))
         kernel_renew(k);
     if (k->host->expiring && kernel_keeps_state(k))
         kernel_suspend_ask(k);
@@ -371,7 +391,8 @@ static bool has_ended_itself(struct kernel *k)
 
 bool kernel_fall_asleep(struct kernel *k)
 {
-    bool suspended = kernel_suspend_finish(k);
+    bool suspended = kernel_suspend_finish(k) || k->sleep->is_discarded;
+    k->sleep->is_discarded = false;
     if (k->state != KSTATE_DROWSY || (!suspended && !has_ended_itself(k))) {
         k->sleep->restarted = false; /* the next process is a new one anyway */
         k->sleep->renews = 0;
@@ -387,6 +408,7 @@ bool kernel_fall_asleep(struct kernel *k)
     kfiles_rest(&k->files);
     kernel_set_reason(k, "");
     kernel_move(k, KSTATE_ASLEEP);
+    kernel_transfer_refresh(k); /* for a cell that has stepped aside */
     log_info("kernel sleeps", "kernel", k->id, NULL);
     return true;
 }

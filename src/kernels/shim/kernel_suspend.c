@@ -33,6 +33,7 @@ void kernel_suspend_begin(struct kernel *k, struct jmsg *message)
         return;
     if (json_object_get(ticket, "preemptions")) {
         json_object_set_new(ticket, "started_us", json_integer(kernel_notify_started_us(k)));
+        kernel_relocate_note_need(k, ticket);
         kernel_preempt_commit(k, ticket);
     }
     *k->suspend = (struct kernel_suspend){.request = suspended_request(cell, ticket)};
@@ -61,6 +62,7 @@ bool kernel_suspend_finish(struct kernel *k)
     kernel_announce(k, request); /* the next node reads it in the journal */
     k->busy = 0;
     kernel_move(k, KSTATE_DROWSY);
+    kernel_relocate_seek(k);
     if (is_preempted)
         kernel_preempt_announce(k);
     else if (k->suspend->interrupted)

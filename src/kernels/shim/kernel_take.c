@@ -129,7 +129,7 @@ static void skip_lost_positions(struct journal *journal)
 
 /* It is queued from the journal, so that no cell overtakes it. Whatever gateways send again under
  * its ID, which may be the original code, is then a duplicate. */
-static void queue_suspended(struct kernel *k, struct last *l)
+static void queue_suspended(struct kernel *k, struct last *l, const json_t *transfer)
 {
     struct err e = {0};
     if (execq_push(k->queue, l->request, &e) < 0) {
@@ -138,6 +138,9 @@ static void queue_suspended(struct kernel *k, struct last *l)
         autojson json_t *ticket = suspended_ticket(l->request);
         kernel_notify_inherit(k, json_get_int(ticket, "started_us", l->request_us));
         kernel_preempt_follow(k, l->request);
+        kernel_relocate_inherit_need(k, ticket);
+        if (kernel_transfer_cell(transfer, l->request)) /* the source may fail before it resends */
+            kernel_transfer_import_queue(k, transfer);
     }
 }
 
@@ -184,6 +187,8 @@ static void fail_lost_cell(struct kernel *k, struct last *l, const char *cause, 
         remedy = ". Run any cell to see what was restored and how to continue";
     autofree char *text =
         xasprintf("%s, and the cell may have run in part or in full%s%s", cause, remedy, advice);
+    if (!*advice && suspended_is_preempted(l->request))
+        kernel_suspend_show_offer(k, l->request);
     kernel_notify(k, "failed", cause);
     fail(k, l, text);
 }
@@ -213,7 +218,7 @@ void kernel_take(struct kernel *k, const json_t *after)
         kfiles_mark_cells(&k->files, l.count, l.numbers.len ? l.numbers.data : "0", l.changing,
                           l.source ? l.source : "");
     if (left && suspended_is_any(l.request))
-        queue_suspended(k, &l);
+        queue_suspended(k, &l, json_object_get(after, "transfer"));
     else if (l.request && left)
         kernel_had_not(k, l.request); /* it was journalled while it waited there */
     else if (l.request && !continue_lost_cell(k, &l, after, cause))
@@ -297,6 +302,10 @@ void kernel_new_epoch(struct kernel *k, int64_t epoch)
     json_object_set_new(k->spec, "epoch", json_integer(epoch));
     kernel_save(k);
     for (struct jmsg *m; (m = execq_take(k->queue)); jmsg_unref(m)) {
+        if (suspended_is_preempted(m)) {
+            kernel_notify(k, "failed", "a node failed during its migration");
+            kernel_suspend_show_offer(k, m);
+        }
         kernel_withdraw(k, m);
         if (jmsg_is(m, "execute_request"))
             fail_in_doubt(k, m);

@@ -132,6 +132,7 @@ int kernel_transfer_export(struct kernel *k, json_t *record, struct err *e)
     if (json_object_set_new(record, "secrets", json_stringn(buf_str(&secrets), secrets.len)) < 0)
         return err_set(e, ERR_INVALID, "the secrets of kernel %s are damaged", k->id);
     json_object_set_new(record, "stamp", json_integer(k->transfer->stamp));
+    json_object_set_new(record, "handed_over", json_boolean(kernel_has_handed_over_cell(k)));
     if (!k->transfer->cell)
         return 0;
     struct queued queued = {.skipped = kernel_continue_cell(k), .requests = json_array()};

@@ -15,6 +15,7 @@
 #include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "footprint/sampler.h"
+#include "lease/residency.h"
 #include "proc/kproc.h"
 #include "shim/kenv.h"
 #include "shim/kfiles.h"
@@ -163,6 +164,7 @@ static int tell_room(struct client *c)
         return HELD_MODEL;
     autojson json_t *head = lend_room(l);
     json_object_set_new(head, "op", json_string("room"));
+    json_object_set_new(head, "gpu_models", residency_models(l));
     c->room_known = lend_changes(l);
     c->room_us = now;
     client_send(c, head);

@@ -5,6 +5,7 @@
 #include "base/files/fs.h"
 #include "base/log.h"
 #include "base/process/stop_deadline.h"
+#include "base/sys.h"
 #include "device/carbon.h"
 #include "device/usage.h"
 #include "lease/allowance.h"
@@ -166,8 +167,11 @@ static void settle(struct shim *s)
         struct kernel *k = (struct kernel *)(void *)it;
         if (s->frozen)
             kernel_freeze(k, 0);
-        if (kernel_left(k) && kernel_state(k) != KSTATE_STOPPING)
-            kernel_stay(k);
+        if (!kernel_left(k) || kernel_state(k) == KSTATE_STOPPING)
+            continue;
+        if (kernel_has_handed_over_cell(k))
+            kernel_new_epoch(k, sys.wall_us());
+        kernel_stay(k);
     }
     s->frozen = 0;
 }
@@ -297,18 +301,38 @@ static int op_stop(struct op_call *o, struct err *e)
     return 1;
 }
 
+static void pass_waiting(void *arg, struct jmsg *m)
+{
+    const struct answer *a = arg;
+    autojson json_t *head = json_pack("{s:s,s:s,s:s}", "op", "waits", "k", kernel_id(a->kernel),
+                                      "ch", jchan_name(m->channel));
+    if (a->client) /* a slow one may have been dropped at the previous message */
+        client_send_with(a->client, head, m);
+}
+
 /* What waits for it goes to whoever makes it leave, before the answer. */
 static void on_left(void *arg, struct kernel *k, const struct err *e)
 {
     struct answer *a = arg;
-    struct jmsg *m;
-    while (!e && a->client && (m = kernel_hand_over(k))) { /* a slow client may be dropped here */
-        autojson json_t *head = json_pack("{s:s,s:s,s:s}", "op", "waits", "k", kernel_id(k), "ch",
-                                          jchan_name(m->channel));
-        client_send_with(a->client, head, m);
-        jmsg_unref(m);
+    if (e || !a->client) {
+        on_kernel_gone(a, k, e);
+        return;
     }
-    on_kernel_gone(a, k, e);
+    struct err refusal = {0};
+    autojson json_t *result = json_object();
+    int rc = kernel_hand_over_cell(k, pass_waiting, a, result, &refusal);
+    for (struct jmsg *m; rc == 0 && a->client && (m = kernel_hand_over(k)); jmsg_unref(m))
+        pass_waiting(a, m);
+    if (a->client) {
+        list_remove(&a->link);
+        reply(a->client, a->id, result, rc < 0 ? &refusal : NULL);
+    }
+    free(a);
+}
+
+static int op_step_aside(struct op_call *o, struct err *e)
+{
+    return kernel_step_aside(o->kernel, json_get_bool(o->r, "now", 0), o->result, e);
 }
 
 static int op_leave(struct op_call *o, struct err *e)
@@ -325,6 +349,9 @@ static int op_stay(struct op_call *o, struct err *e)
     (void)e;
     if (json_object_get(o->r, "epoch"))
         kernel_new_epoch(o->kernel, json_get_int(o->r, "epoch", 0));
+    const char *why = json_get_str(o->r, "cell_stays", NULL);
+    if (why)
+        kernel_pin_cell(o->kernel, why);
     kernel_stay(o->kernel);
     return 0;
 }
@@ -339,6 +366,8 @@ static int op_restart(struct op_call *o, struct err *e)
 {
     if (kernel_state(o->kernel) == KSTATE_STOPPING)
         return err_set(e, ERR_GONE, "kernel %s is being stopped", kernel_id(o->kernel));
+    if (kernel_has_handed_over_cell(o->kernel))
+        return err_set(e, ERR_BUSY, "kernel %s is migrating; try again", kernel_id(o->kernel));
     kernel_update_environment(o->kernel, json_object_get(o->r, "env"));
     kernel_restart(o->kernel, json_get_str(o->r, "cwd", NULL), json_get_bool(o->r, "resume", 0));
     answer_when_ready(o->client, o->r, o->id, o->kernel);
@@ -546,6 +575,7 @@ static const struct op {
     {"owned", op_owned, 1},
     {"saved", op_saved, 1},
     {"transfer", op_transfer, 1},
+    {"step_aside", op_step_aside, 1},
 };
 
 static int run_op(struct op_call *o, const char *name, struct err *e)

@@ -196,6 +196,14 @@ uint64_t residency_same_model(const struct lend *l, uint64_t device)
     return others & ~residency_inaccessible_devices(l);
 }
 
+json_t *residency_models(const struct lend *l)
+{
+    json_t *models = json_object();
+    for (size_t i = 0; i < l->ndevices; i++)
+        json_object_set_new(models, l->ops->device_name(l, i), json_true());
+    return models;
+}
+
 uint32_t residency_running_share(const struct lend *l, uint64_t device)
 {
     return l->ops->running_share(l, (size_t)__builtin_ctzll(device));

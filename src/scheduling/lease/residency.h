@@ -56,6 +56,7 @@ uint64_t residency_usable(const struct lend *l, uint64_t devices);
 /* Those programs on one device, as in struct device. Valid until the next poll. */
 const char *residency_outside_names(const struct lend *l, uint64_t device);
 uint64_t residency_same_model(const struct lend *l, uint64_t device); /* other whole GPUs like it */
+json_t *residency_models(const struct lend *l); /* {name: true} of all devices; a new reference */
 uint32_t residency_running_share(const struct lend *l, uint64_t device); /* that grants reserve */
 /* For the broker: polls NVML, within its deadline. */
 uint64_t residency_used_bytes(struct lend *l, uint64_t devices);

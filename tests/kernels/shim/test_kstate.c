@@ -31,8 +31,8 @@ static void sleep_and_return(void **state)
         assert_true(kstate_allowed(path[i], path[i + 1]));
     assert_true(kstate_allowed(KSTATE_ASLEEP, KSTATE_RESTARTING));
     for (enum kstate s = 0; s < KSTATE_COUNT; s++) {
-        if (s != KSTATE_READY)
-            assert_false(kstate_allowed(s, KSTATE_DROWSY)); /* only what serves and is idle */
+        if (s != KSTATE_READY && s != KSTATE_CONNECTING)
+            assert_false(kstate_allowed(s, KSTATE_DROWSY)); /* only what has a process */
         if (s != KSTATE_DROWSY)
             assert_false(kstate_allowed(s, KSTATE_ASLEEP)); /* only by its own will */
     }

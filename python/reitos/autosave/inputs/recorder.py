@@ -135,6 +135,10 @@ class Recorder:
         self.overflowed.clear()
         self.revision += 1
 
+    def read_paths(self) -> list[str]:
+        """Returns the recorded files and folders, and the first ones that the running loop has read."""
+        return [*self.record.files.copy(), *self.record.folders.copy(), *self._seen.copy()]
+
     def _add_site(self, entry: Variable | FileState | FolderState, site: Site) -> None:
         if site in entry.sites:
             site.has_repeated = site is not SET_UP
