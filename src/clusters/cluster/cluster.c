@@ -11,6 +11,7 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "cluster/cell_target.h"
 #include "cluster/shim_relay.h"
 #include "cluster/takeover.h"
 #include "gateway/auth/auth.h"
@@ -209,6 +210,7 @@ static json_t *load(void *arg)
                           (json_int_t)sysconf(_SC_NPROCESSORS_ONLN), "draining", c->gw->draining,
                           "free", room_free_now(c->room), "has", room_has(c->room));
     json_object_set_new(l, "under_replicated", json_integer(under_replicated));
+    json_object_set_new(l, "instructions", json_string(cell_target_instructions()));
     if (c->gw->conf->node_on_demand) {
         json_object_set_new(l, "on_demand", json_true());
         json_object_set_new(l, "gpu_idle", json_integer(room_gpu_idle_s(c->room)));

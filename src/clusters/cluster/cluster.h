@@ -66,7 +66,8 @@ struct room *cluster_room(const struct gw *gw); /* as cluster_node() */
 
 /* move.c: one of our kernels goes to another node; `to` NULL: wherever there is most room, and to
  * the next one when that refuses. Waits for the end of its cell, for `deadline_s` at most. `cb`
- * NULL: logs when it cannot. May call back at once. */
+ * NULL: logs when it cannot. May call back at once. A cell that has stepped aside goes along, and
+ * limits the choice of nodes (cell_target.h, cell_files.h). */
 #define MOVE_S 60
 typedef void (*moved_cb)(void *arg, const char *kid, const struct err *e);
 void move_kernel(struct kernel *k, const char *to, int64_t deadline_s, moved_cb cb, void *arg);
@@ -120,6 +121,9 @@ void room_told(struct room *r, json_t *room); /* by this node's shim: lend_room(
 void room_look(struct room *r);               /* other nodes have more or less, or are gone */
 json_t *room_has(const struct room *r);       /* what is free when no cell runs; new reference */
 void room_wait(struct room *r); /* a cell here waits for what others may have. NULL-safe */
+/* Whether an entry of node_list() accepts kernels and has the resources. `kind` is "free", or "has"
+ * if the cell may wait for them. */
+bool room_suffices(const json_t *node, const char *kind, const struct sched_need *need);
 /* Another node in `nodes`, a node_list(), that has these resources; borrowed, or NULL. */
 const char *room_node_that_has(const struct gw *gw, const json_t *nodes,
                                const struct sched_need *need);

@@ -1,7 +1,8 @@
 /* All kernels leave this node: POST reitos/api/nodes/{}/drain, and cluster_retire() when it ends.
  *
- * Idle ones go first, a few at a time. Those that work only wait, in the shim, for the end of their
- * cell. What cannot leave is asked again, unless the node ends. */
+ * Idle ones go first, a few at a time. Those that work wait in the shim until their cell ends or
+ * steps aside. A cell is asked to step aside once it can, and another node has its resources free.
+ * What cannot leave is asked again, unless the node ends. */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,19 +13,23 @@
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/process/stop_deadline.h"
+#include "cluster/cell_target.h"
 #include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "node/node.h"
 
 #define LOOK_MS 50
 #define AT_ONCE 8
+#define SHIM_MS 5000
 #define AGAIN_US 1000000 /* a kernel that stays is asked again */
 #define RETIRE_MS 8000   /* a node that ends waits so long for its kernels to be taken */
 
 struct draining {
     struct gw *gw;
     struct loop_timer *look, *late;
-    json_t *failures; /* {kernel ID: why its last migration failed} */
+    json_t *failures;  /* {kernel ID: why its last migration failed} */
+    json_t *obstacles; /* {kernel ID: why its running cell does not step aside} */
+    int64_t asked_us;  /* monotonic; when the running cells were last asked */
     int64_t began_us, retire_s;
     void (*retired)(void *arg); /* NULL: the node stays */
     void *arg;
@@ -84,6 +89,60 @@ static void on_moved(void *arg, const char *kid, const struct err *e)
                    5000, NULL, NULL);
 }
 
+struct question {
+    struct gw *gw;
+    char *kid;
+};
+
+static json_t *step_aside_request(const struct kernel *k, bool now)
+{
+    return json_pack("{s:s,s:s,s:b}", "op", "step_aside", "k", k->id, "now", now);
+}
+
+/* The shim has said what the running cell needs, or why it cannot step aside. */
+static void on_cell_described(void *arg, const struct err *e, json_t *reply)
+{
+    autofree struct question *q = arg;
+    autofree char *kid = q->kid;
+    struct draining *d = q->gw->drain;
+    struct kernel *k = d && !d->retired ? kernels_find(q->gw, kid) : NULL;
+    if (!k || k->host->name)
+        return;
+    json_object_del(d->obstacles, kid);
+    if (e && e->code != ERR_BUSY) /* the cell has ended, or the shim is an older one */
+        return;
+    struct err why = {0};
+    struct cell_target_query query = {.need = json_get_str(reply, "need", "")};
+    const struct host *to = e ? NULL : cell_target_find(k, &query, &why);
+    if (!to) {
+        json_object_set_new(d->obstacles, kid, json_string(e ? e->msg : why.msg));
+        return;
+    }
+    if (*query.need)
+        cell_target_claim(k, to);
+    shimc_call(q->gw->shim, step_aside_request(k, true), SHIM_MS, NULL, NULL);
+}
+
+/* A node that is ending could not continue a cell that no other node takes. The cells of GPU jobs
+ * have their own way to move. */
+static void ask_running_cells(struct draining *d)
+{
+    struct gw *gw = d->gw;
+    if (d->retired || gw->conf->node_on_demand || !gw->shim ||
+        sys.mono_us() - d->asked_us < AGAIN_US)
+        return;
+    d->asked_us = sys.mono_us();
+    list_foreach(it, kernels_list(gw))
+    {
+        const struct kernel *k = container_of(it, struct kernel, link);
+        if (k->host->name || !k->leaving || !is_busy(k))
+            continue;
+        struct question *q = xcalloc(1, sizeof *q);
+        *q = (struct question){.gw = gw, .kid = xstrdup(k->id)};
+        shimc_call(gw->shim, step_aside_request(k, false), SHIM_MS, on_cell_described, q);
+    }
+}
+
 static void retire_end(void *arg)
 {
     struct draining *d = arg;
@@ -111,6 +170,7 @@ static void look(void *arg)
         k->tried_us = sys.mono_us();
         move_kernel(k, NULL, d->retired ? d->retire_s : MOVE_S, on_moved, gw);
     }
+    ask_running_cells(d);
     if (d->retired && (!taken || !any_leaves(gw)))
         retire_end(d);
 }
@@ -123,6 +183,7 @@ static struct draining *drain(struct gw *gw)
     gw->drain = xcalloc(1, sizeof *gw->drain);
     gw->drain->gw = gw;
     gw->drain->failures = json_object();
+    gw->drain->obstacles = json_object();
     gw->drain->look = loop_timer_start(gw->loop, 0, LOOK_MS, look, gw->drain);
     return gw->drain;
 }
@@ -167,6 +228,7 @@ void drain_stop(struct gw *gw)
     loop_timer_stop(gw->drain->look);
     loop_timer_stop(gw->drain->late);
     json_decref(gw->drain->failures);
+    json_decref(gw->drain->obstacles);
     free(gw->drain);
     gw->drain = NULL;
 }
@@ -220,13 +282,22 @@ static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
     http_reply_err(r, &e);
 }
 
-static const char *blocking_reason(const struct kernel *k)
+/* New reference. */
+static json_t *blocking_reason(const struct kernel *k)
 {
     if (!cluster_roomiest(k->gw, NULL))
-        return "no other node accepts kernels";
-    if (is_busy(k))
-        return "a cell is running";
-    return json_get_str(k->gw->drain->failures, k->id, "migrating");
+        return json_string("no other node accepts kernels");
+    const json_t *aside = json_object_get(k->model, "aside");
+    if (json_object_get(aside, "stays"))
+        return json_sprintf("its cell continues here: %s", json_get_str(aside, "stays", ""));
+    if (aside)
+        return json_string("migrating");
+    if (!is_busy(k))
+        return json_string(json_get_str(k->gw->drain->failures, k->id, "migrating"));
+    const char *obstacle = json_get_str(k->gw->drain->obstacles, k->id, NULL);
+    if (obstacle)
+        return json_sprintf("a cell is running, and cannot move: %s", obstacle);
+    return json_string("a cell is running");
 }
 
 static void get_drain(struct gw *gw, struct http_req *r, const char *const *p)
@@ -242,7 +313,7 @@ static void get_drain(struct gw *gw, struct http_req *r, const char *const *p)
         if (k->host->name || !gw->drain)
             continue;
         const char *path = shimc_notebook(json_object_get(k->model, "annotation"));
-        json_array_append_new(kernels, json_pack("{s:s,s:s,s:s}", "id", k->id, "path", path,
+        json_array_append_new(kernels, json_pack("{s:s,s:s,s:o}", "id", k->id, "path", path,
                                                  "reason", blocking_reason(k)));
     }
     http_reply_json(

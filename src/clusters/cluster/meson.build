@@ -2,6 +2,8 @@ cluster_deps = [gateway, node]
 cluster_lib = static_library('cluster',
   'agree.c',
   'balance.c',
+  'cell_files.c',
+  'cell_target.c',
   'cluster.c',
   'copies.c',
   'demand.c',

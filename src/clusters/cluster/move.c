@@ -5,6 +5,9 @@
  * all state saved (op "leave" of the shim). Then it asks the other node to go on with it
  * (".../take"), which first gets what it lacks of the journal. What pages send meanwhile waits at
  * their gateways.
+ *
+ * A cell that has stepped aside goes along (kernels/shim/kernel_relocate.c). The other node then
+ * first checks that it has the cell's files. If all nodes refuse, the cell continues here.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -12,6 +15,8 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "cluster/cell_files.h"
+#include "cluster/cell_target.h"
 #include "cluster/cluster.h"
 #include "cluster/takeover.h"
 #include "gateway/kernels/kernels.h"
@@ -28,6 +33,7 @@ struct move {
     int begun, any;  /* any: whoever has most room takes it */
     json_t *refused; /* {name: true}; NULL: none */
     bool unanswered; /* a node may have started the kernel without saying so */
+    json_t *cell;    /* {need, head, paths, signatures} of one that has stepped aside; or NULL */
     moved_cb cb;
     void *arg;
 };
@@ -36,7 +42,9 @@ static void move_end(struct move *m, const struct err *e)
 {
     struct kernel *k = kernels_find(m->gw, m->kid);
     if (e && m->begun && k && k->leaving && !m->gw->ending)
-        kernel_cancel_move(k, m->unanswered);
+        kernel_cancel_move(k, m->unanswered, m->cell ? e->msg : NULL);
+    if (k && m->begun)
+        cell_target_settle(k);
     if (m->cb)
         m->cb(m->arg, m->kid, e);
     else if (e)
@@ -44,6 +52,7 @@ static void move_end(struct move *m, const struct err *e)
     free(m->kid);
     free(m->to);
     json_decref(m->refused);
+    json_decref(m->cell);
     free(m);
 }
 
@@ -83,16 +92,30 @@ static void on_taken(void *arg, const struct err *e, struct httpc_response *r)
     move_end(m, NULL);
 }
 
+/* Returns the next node to ask, or NULL with the reason in `e`. */
+static const struct host *choose_target(const struct move *m, struct kernel *k, struct err *e)
+{
+    if (!m->cell) {
+        err_set(e, ERR_UNAVAILABLE, "no other node accepts the kernel");
+        return m->any ? cluster_roomiest(m->gw, m->refused) : cluster_host(m->gw, m->to);
+    }
+    struct cell_target_query query = {.need = json_get_str(m->cell, "need", ""),
+                                      .may_queue = m->gw->draining || !m->any,
+                                      .only = m->any ? NULL : m->to,
+                                      .refused = m->refused};
+    const struct host *to = cell_target_find(k, &query, e);
+    cell_target_claim(k, to);
+    return to;
+}
+
 /* Asks a node to go on with it. `refusal`: what the last one has said; NULL: there was none. */
 static void offer(struct move *m, const struct err *refusal)
 {
     struct err e = {0};
-    const struct kernel *k = kernels_find(m->gw, m->kid);
-    const struct host *to =
-        m->any ? cluster_roomiest(m->gw, m->refused) : cluster_host(m->gw, m->to);
-    if (!k || !to || !to->shim) {
-        err_set(&e, ERR_UNAVAILABLE, "%s",
-                k ? "no other node accepts the kernel" : "the kernel has stopped");
+    struct kernel *k = kernels_find(m->gw, m->kid);
+    err_set(&e, ERR_UNAVAILABLE, "the kernel has stopped");
+    const struct host *to = k ? choose_target(m, k, &e) : NULL;
+    if (!to || !to->shim) {
         move_end(m, refusal ? refusal : &e);
         return;
     }
@@ -101,7 +124,9 @@ static void offer(struct move *m, const struct err *refusal)
         m->to = xstrdup(to->name);
     }
     autofree char *path = xasprintf("reitos/api/kernels/%s/take", m->kid);
-    cluster_ask(m->gw, m->to, path, json_pack("{s:I}", "head", (json_int_t)k->head), on_taken, m);
+    json_int_t head = json_get_int(m->cell, "head", (int64_t)k->head);
+    cluster_ask(m->gw, m->to, path, json_pack("{s:I,s:O*}", "head", head, "cell", m->cell),
+                on_taken, m);
 }
 
 /* The files that its cells have written are where the other node finds them. */
@@ -110,14 +135,29 @@ static void on_files_published(void *arg)
     offer(arg, NULL);
 }
 
+static void on_source_examined(void *arg, json_t *signatures)
+{
+    struct move *m = arg;
+    struct err e;
+    if (signatures) {
+        json_object_set(m->cell, "signatures", signatures);
+        home_sync(cluster_home(m->gw), on_files_published, m);
+        return;
+    }
+    err_set(&e, ERR_TIMEOUT, "timed out checking the cell's files");
+    move_end(m, &e);
+}
+
 static void on_left(void *arg, const struct err *e, json_t *reply)
 {
     struct move *m = arg;
     struct err gone;
-    (void)reply;
     if (e || !m->gw->cluster) {
         err_set(&gone, ERR_GONE, "the daemon of kernel %s has stopped", m->kid);
         move_end(m, e ? e : &gone);
+    } else if (json_object_get(reply, "cell")) {
+        m->cell = json_copy(json_object_get(reply, "cell"));
+        cell_files_examine(m->gw->loop, json_object_get(m->cell, "paths"), on_source_examined, m);
     } else {
         home_sync(cluster_home(m->gw), on_files_published, m);
     }
@@ -199,6 +239,7 @@ struct taking {
     struct http_req *r;
     char *kid;
     uint64_t head;
+    json_t *cell; /* as in struct move */
     int tries;
     bool follows; /* it is counted in the kernel's `coming` */
     struct loop_timer *timer;
@@ -214,6 +255,7 @@ static void taking_end(struct taking *t, const struct err *e)
     else
         http_reply_json(t->r, 200, json_object());
     loop_timer_stop(t->timer);
+    json_decref(t->cell);
     free(t->kid);
     free(t);
 }
@@ -244,7 +286,9 @@ static void on_transfer(void *arg, const struct err *e)
     struct err gone;
     struct kernel *k = kernels_find(t->gw, t->kid);
     err_set(&gone, ERR_UNAVAILABLE, "this node cannot take kernel %s any more", t->kid);
-    if (e || !t->gw->cluster || t->gw->ending || !k || !k->host->name)
+    /* The request may have been delayed until after its sender has restarted or failed over. */
+    bool is_withdrawn = k && t->cell && !json_get_bool(k->transfer, "handed_over", 0);
+    if (e || !t->gw->cluster || t->gw->ending || !k || !k->host->name || is_withdrawn)
         taking_end(t, e ? e : &gone);
     else
         takeover_begin(cluster_takeover(t->gw), k, 1, on_started, t);
@@ -278,10 +322,35 @@ static void wait_for_copy(void *arg)
         transfer_fetch(k, on_transfer, t);
 }
 
+static void await_journal(struct taking *t)
+{
+    t->timer = loop_timer_start(t->gw->loop, 0, COPY_MS, wait_for_copy, t);
+}
+
+static void on_target_examined(void *arg, json_t *signatures)
+{
+    struct taking *t = arg;
+    struct err e;
+    const char *path = cell_files_find_difference(
+        json_object_get(t->cell, "paths"), json_object_get(t->cell, "signatures"), signatures);
+    if (!path) {
+        await_journal(t);
+        return;
+    }
+    if (signatures)
+        err_set(&e, ERR_CONFLICT, "%s is missing or different there", path);
+    else
+        err_set(&e, ERR_TIMEOUT, "timed out checking the cell's files");
+    taking_end(t, &e);
+}
+
 static void on_files(void *arg)
 {
     struct taking *t = arg;
-    t->timer = loop_timer_start(t->gw->loop, 0, COPY_MS, wait_for_copy, t);
+    if (t->cell && !t->gw->ending) /* a node that is ending refuses in any case */
+        cell_files_examine(t->gw->loop, json_object_get(t->cell, "paths"), on_target_examined, t);
+    else
+        await_journal(t);
 }
 
 static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
@@ -297,6 +366,7 @@ static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
     struct taking *t = xcalloc(1, sizeof *t);
     *t = (struct taking){.gw = gw, .r = r, .kid = xstrdup(p[0])};
     t->head = (uint64_t)json_get_int(body, "head", 0);
+    t->cell = json_incref(json_object_get(body, "cell"));
     home_sync(cluster_home(gw), on_files, t);
 }
 

@@ -12,6 +12,7 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "cluster/cell_target.h"
 #include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "node/node.h"
@@ -35,8 +36,7 @@ struct room {
     json_t *others;           /* the last report to this node's shim about the other nodes */
 };
 
-/* Whether a node has `kind` of what is needed: "free", or "has", where it may take a while. */
-static int has_room(const json_t *node, const char *kind, const struct sched_need *need)
+bool room_suffices(const json_t *node, const char *kind, const struct sched_need *need)
 {
     const json_t *load = json_object_get(node, "load"), *what = json_object_get(load, kind);
     return json_get_bool(node, "up", 0) && !json_get_bool(load, "draining", 0) &&
@@ -51,7 +51,7 @@ static const char *where(const struct gw *gw, const json_t *nodes, const char *k
     for (size_t i = 1; i < json_array_size(nodes); i++) {
         const json_t *n = json_array_get(nodes, i);
         const struct host *h = cluster_host(gw, json_get_str(n, "name", ""));
-        if (h && h->shim && has_room(n, kind, need))
+        if (h && h->shim && room_suffices(n, kind, need))
             return h->name;
     }
     return NULL;
@@ -122,6 +122,37 @@ static bool may_continue(const struct room *r, const struct kernel *k)
            json_equal(json_object_get(r->continuing, k->id), run);
 }
 
+static bool is_free_here(const struct room *r, const char *text)
+{
+    struct sched_need need = {0};
+    autojson json_t *own = json_pack("{s:b,s:{s:o}}", "up", 1, "load", "free", room_free_now(r));
+    return need_parse(text, strlen(text), &need, NULL) < 0 || room_suffices(own, "free", &need);
+}
+
+/* Migrates a kernel whose cell has stepped aside, or else lets the cell queue here. */
+static void consider_aside(struct kernel *k, const json_t *aside)
+{
+    struct err why = {0};
+    struct cell_target_query query = {.need = json_get_str(aside, "need", "")};
+    if (k->leaving || k->found || k->begins || !k->gw->shim)
+        return;
+    bool seeks = json_get_bool(aside, "seeks", 0);
+    bool is_due = json_get_bool(aside, "queued", 0) && sys.mono_us() - k->tried_us >= AGAIN_US;
+    if (!seeks && !is_due)
+        return;
+    bool stays = json_object_get(aside, "stays") || is_free_here(cluster_room(k->gw), query.need);
+    const struct host *to = stays ? NULL : cell_target_find(k, &query, &why);
+    if (to) {
+        log_info("migrating a cell that has stepped aside", "kernel", k->id, "node", to->name,
+                 NULL);
+        k->tried_us = sys.mono_us();
+        cell_target_claim(k, to);
+        move_kernel(k, NULL, MOVE_S, NULL, NULL);
+    } else if (seeks) {
+        shimc_call(k->gw->shim, json_pack("{s:s,s:s}", "op", "stay", "k", k->id), 5000, NULL, NULL);
+    }
+}
+
 /* `lacks`: this machine does not have it at all. */
 static void consider(const struct gw *gw, struct kernel *k, const char *text, int lacks,
                      const json_t *nodes)
@@ -130,6 +161,8 @@ static void consider(const struct gw *gw, struct kernel *k, const char *text, in
     if (!k || k->host->name || k->leaving || sys.mono_us() - k->tried_us < AGAIN_US ||
         need_parse(text, strlen(text), &need, NULL) < 0)
         return;
+    if (json_object_get(k->model, "aside") && !lacks)
+        return; /* see consider_aside() */
     const char *to = where(gw, nodes, "free", &need);
     if (!to && lacks)
         to = where(gw, nodes, "has", &need);
@@ -138,6 +171,7 @@ static void consider(const struct gw *gw, struct kernel *k, const char *text, in
     log_info("migrating kernel to a node with free capacity", "kernel", k->id, "node", to, "need",
              text, NULL);
     k->tried_us = sys.mono_us();
+    cell_target_claim(k, cluster_host(gw, to));
     move_kernel(k, to, MOVE_S, on_moved, k->gw);
 }
 
@@ -159,7 +193,10 @@ static void on_time(void *arg)
         bool seeks_gpu = !k->host->name && json_get_bool(k->model, "seeks_gpu", 0);
         if (seeks_gpu)
             consider(r->gw, k, "gpu=1", 0, nodes);
-        lacking += *lacks || seeks_gpu;
+        const json_t *aside = k->host->name ? NULL : json_object_get(k->model, "aside");
+        if (aside)
+            consider_aside(k, aside);
+        lacking += *lacks || seeks_gpu || aside;
     }
     if (!lacking)
         json_object_clear(r->continuing);
@@ -199,7 +236,7 @@ static void add_users(json_t *sum, const json_t *node)
 static const char *node_with_free_gpu(const json_t *nodes)
 {
     for (size_t i = 1; i < json_array_size(nodes); i++)
-        if (has_room(json_array_get(nodes, i), "free", &(struct sched_need){.devices = 1}))
+        if (room_suffices(json_array_get(nodes, i), "free", &(struct sched_need){.devices = 1}))
             return json_get_str(json_array_get(nodes, i), "name", NULL);
     return NULL;
 }

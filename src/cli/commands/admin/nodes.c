@@ -254,8 +254,10 @@ const struct cli_command cli_drain = {
     .operands = "[NODE]",
     .summary = "migrate all kernels off a node",
     .description =
-        "Prepares a node for maintenance without interrupting users. A busy kernel "
-        "migrates when its cell finishes; its next cells wait for another node. The drain "
+        "Prepares a node for maintenance without interrupting users. A running cell "
+        "takes a savepoint and continues on a node with free capacity. If it cannot, the reason is "
+        "printed, and its kernel migrates when it finishes. The next cells wait for another node. "
+        "The drain "
         "lasts until --off. NODE defaults to the local node.",
     .examples = "reitos drain h2\nreitos drain --off h2",
     .options = drain_options,

@@ -214,9 +214,9 @@ void kernel_set_epoch(struct kernel *k, int64_t epoch)
     k->epoch = epoch;
 }
 
-void kernel_cancel_move(struct kernel *k, bool contested)
+void kernel_cancel_move(struct kernel *k, bool contested, const char *cell_stays)
 {
-    json_t *stay = json_pack("{s:s,s:s}", "op", "stay", "k", k->id);
+    json_t *stay = json_pack("{s:s,s:s,s:s*}", "op", "stay", "k", k->id, "cell_stays", cell_stays);
     k->leaving = 0;
     if (contested) {
         k->epoch = sys.wall_us();
@@ -322,10 +322,21 @@ static void confirm(void *arg)
     kernels_ask(k->host);
 }
 
+/* The shim here has held the interrupt back until the cell continues, which it now does there. */
+static void pass_on_interrupt(const struct kernel *k, const struct host *to)
+{
+    bool is_held = json_get_bool(json_object_get(k->model, "aside"), "interrupted", 0);
+    if (is_held && to->shim && !k->moves_to)
+        shimc_call(to->shim, json_pack("{s:s,s:s}", "op", "interrupt", "k", k->id), STOP_MS, NULL,
+                   NULL);
+}
+
 static void arrive(struct kernel *k, struct host *to)
 {
-    if (!k->host->name)
+    if (!k->host->name) {
+        pass_on_interrupt(k, to);
         leave_here(k);
+    }
     k->gw->cluster_ops->kernel_leaving(k, to);
     k->host = to;
     k->epoch = EPOCH_UNKNOWN;

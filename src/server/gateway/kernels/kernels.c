@@ -210,7 +210,8 @@ static void apply_model(struct kernel *k, json_t *model)
         memcpy(k->last_activity, t, strlen(t) + 1);
     if (work_ended)
         touch(k); /* the idle clock starts when the cell ends */
-    if (*json_get_str(model, "lacks", "") || json_get_bool(model, "seeks_gpu", 0))
+    if (*json_get_str(model, "lacks", "") || json_get_bool(model, "seeks_gpu", 0) ||
+        json_object_get(model, "aside"))
         k->gw->cluster_ops->capacity_needed(k->gw);
     if (k->host->name) { /* its node looks after it */
         int lost = k->lost_us != 0;

@@ -69,6 +69,8 @@ struct kernel {
     bool fetches_transfer;
     int64_t owned_us; /* cluster/fence.c, monotonic: the metadata store named this node then */
     bool queries_owner;
+    const struct host *claims; /* cluster/cell_target.c: it is about to use resources there */
+    int64_t claims_until_us;   /* monotonic */
 };
 
 extern const struct shimc_ops kernels_shim_ops; /* `arg` is the struct host */
@@ -92,8 +94,9 @@ void kernel_send_rest(struct kernel *k); /* its host can be reached again */
 void kernel_found(struct kernel *k);     /* there is another shim, which has it */
 /* Its host has reported its epoch, which also applies to what was sent there before the report. */
 void kernel_set_epoch(struct kernel *k, int64_t epoch);
-/* Cancels a migration. `contested`: the target did not answer, and may run the pending cells. */
-void kernel_cancel_move(struct kernel *k, bool contested);
+/* Cancels a migration. `contested`: the target did not answer, and may run the pending cells.
+ * `cell_stays`: why no node has taken its cell that has stepped aside; or NULL. */
+void kernel_cancel_move(struct kernel *k, bool contested, const char *cell_stays);
 void kernel_drop_sent(struct kernel *k); /* the kernel is gone */
 /* Its shim has nothing more to do, and the last cell that it knew then had the id `heard`: one that
  * is on its way to it is kept. */
