@@ -107,6 +107,12 @@ def test_difference_in_an_object_that_the_loop_only_reads(nb):
         assert "Clock does not pickle its time" in nb.run("%reitos continue", "error").text
 
 
+def test_restore_names_a_native_attribute_that_the_constructor_has_reset(nb):
+    nb.calm()
+    nb.run_until_killed("for i in range(6):\n    save_if(i == 2); kill_if(i == 4)")
+    assert "box, world (World does not pickle its engine)" in nb.shown(nb.run("%reitos continue"))
+
+
 def test_continuing_names_an_inexact_variable_that_the_cell_does_not_use(nb):
     nb.run("clock = simulator.Clock(); clock.time = 7; shared = []; box = [clock, shared]; other = [shared]")
     nb.calm()

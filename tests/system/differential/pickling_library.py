@@ -7,6 +7,7 @@ import select
 import socket
 import tempfile
 import types
+import zlib
 
 calls = []
 registry = {}
@@ -40,6 +41,14 @@ class Draining:
 
     def __del__(self):
         """With a finalizer, the attributes may not be the whole state."""
+
+
+class Compressor:
+    def __init__(self, level):
+        self.level, self.engine = level, zlib.compressobj(level)
+
+    def __reduce__(self):
+        return Compressor, (self.level,)
 
 
 class Interned:

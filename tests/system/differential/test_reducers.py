@@ -22,6 +22,7 @@ EXACT = {
     "data beside a credential": ("client, lexer = lib.Client('hunter2'), lib.Lexer()",
                                  "client.host, client.retries, lexer.token, lexer.rules"),
     "data beside a replaced object": ("sampler = lib.Sampler()", "sampler.seen"),
+    "data beside a reset native object": ("compressor = lib.Compressor(3)", "compressor.level"),
     "helpers that a reducer sets": ("dispatcher = lib.make_dispatcher(); dispatcher.generator.random()",
                                     "dispatcher.generator.random(), list(dispatcher.names)"),
     "pickler in a reducer": ("weights = [1]; packed = lib.Packed(weights), lib.PackedByHelper(weights)",
@@ -168,6 +169,7 @@ def test_restore_equals_plain_python(resumed, name):
 def test_only_the_differences_are_named(resumed):
     assert sorted(line for line in resumed[2].splitlines() if "Not " in line) == [
         "Not restored exactly: client (Client does not pickle its password, session).",
+        "Not restored exactly: compressor (Compressor does not pickle its engine).",
         "Not restored exactly: connected (Connected does not pickle its socket).",
         "Not restored exactly: dispatcher (Dispatcher does not pickle its poller).",
         "Not restored exactly: mapped (an array is now a copy, not shared with other processes or a file).",

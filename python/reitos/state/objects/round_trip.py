@@ -186,15 +186,14 @@ def record(v: object, held: Attributes, handles: Collection[str], reduced: tuple
             continue
         elif is_token(name, value):
             others[name] = False
-        elif is_dropped(name, held, reduced):
+        elif is_dropped(name, held, reduced) or is_made_anew(v, name, held, reduced):
             lost.append(name)
         else:
             others[name] = lookup(type(v), name) is not None
     if findings.are_wanted():
         if pickling_code.read(type(v)).runs_pickler:
             _report_copies(v, held, [*data, *others], reduced)
-        _report(v, [*(name for name in lost if name not in withheld),
-                    *(name for name in others if is_made_anew(v, name, held, reduced))])
+        _report(v, [name for name in lost if name not in withheld])
     return data, others, tuple(lost)
 
 
