@@ -206,25 +206,36 @@ struct option {
     struct sched_size freed;
 };
 
-static bool rate_option(struct sched *s, int64_t now, const struct cell *c, struct node *n,
-                        enum horizon horizon, struct option *option)
+/* Returns whether the only victim is a cell on several whole devices, which include this one. */
+static bool also_fills(const struct victims *victims, unsigned device)
 {
-    struct victims victims;
+    if (victims->count != 1 || !victims->items[0].cell)
+        return false;
+    return victims->items[0].cell->devices >> device & 1;
+}
+
+/* `victims` holds those of the node's previous device, which are often the same. */
+static bool rate_option(struct sched *s, int64_t now, const struct cell *c, struct node *n,
+                        enum horizon horizon, struct victims *victims, struct option *option)
+{
     unsigned device = option->device;
     bool moves = must_move(s, c, n, device);
     if (moves && (horizon != HORIZON_NOW || !may_move(s, now, c)))
         return false;
-    if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device, horizon), horizon,
-                        &victims))
+    if (!also_fills(victims, device) &&
+        !victims_choose(s, now, c, n, device, missing_share(s, c, n, device, horizon), horizon,
+                        victims)) {
+        victims->count = 0;
         return false;
-    option->cost = victims.cost + (required_devices(s, c) >> device & 1 ? 0 : MOVE_COST);
+    }
+    option->cost = victims->cost + (required_devices(s, c) >> device & 1 ? 0 : MOVE_COST);
     if (moves)
         option->cost += is_growing(c) ? c->need.share : kernel_of(s, c)->left_share;
     if (c->claim >> device & 1 && c->claim_node == n->number)
         option->cost /= 2; /* a plan in progress is changed only for a clearly better one */
-    for (uint32_t i = 0; i < victims.count; i++)
-        if (victims.items[i].cell && !cell_is_leaving(victims.items[i].cell))
-            place_add(&option->freed, &victims.items[i].cell->need);
+    for (uint32_t i = 0; i < victims->count; i++)
+        if (victims->items[i].cell && !cell_is_leaving(victims->items[i].cell))
+            place_add(&option->freed, &victims->items[i].cell->need);
     return true;
 }
 
@@ -233,11 +244,15 @@ static struct plan plan_on_node(struct sched *s, int64_t now, const struct cell 
                                 enum horizon horizon)
 {
     struct option options[SCHED_DEVICES];
+    struct victims victims;
+    victims.count = 0;
     uint64_t fixed = is_flexible(s, c) ? 0 : required_devices(s, c);
     uint32_t count = 0;
     for (uint64_t rest = planner_candidates(s, c, n); rest; rest &= rest - 1) {
+        if (count + (uint32_t)__builtin_popcountll(rest) < c->need.devices)
+            return (struct plan){0};
         struct option option = {.device = (unsigned)__builtin_ctzll(rest)};
-        if (!rate_option(s, now, c, n, horizon, &option))
+        if (!rate_option(s, now, c, n, horizon, &victims, &option))
             continue;
         option.cost = fixed >> option.device & 1 ? 0 : option.cost + 1;
         uint32_t i = count++;
@@ -402,6 +417,14 @@ static bool is_deadlocked(const struct sched *s, const struct cell *c)
     return stuck + c->wanted_share > SCHED_WHOLE;
 }
 
+static bool has_residents(const struct sched *s)
+{
+    for (uint32_t i = 0; i < s->nodes.n; i++)
+        if (!list_empty(&node_at(s, i)->residents))
+            return true;
+    return false;
+}
+
 static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
 {
     c->claim = 0;
@@ -411,7 +434,7 @@ static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
         give_way(s, now, c);
         return;
     }
-    if (!s->conf.memory_stays || find_plan(s, now, c, HORIZON_FINITE).node)
+    if (!s->conf.memory_stays || !has_residents(s) || find_plan(s, now, c, HORIZON_FINITE).node)
         return;
     struct plan plan = find_plan(s, now, c, HORIZON_REFUSED);
     if (plan.node)
