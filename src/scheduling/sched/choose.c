@@ -10,9 +10,8 @@
 #define DAY (1440 * MINUTE)
 
 static const struct sched_policy *const policies[] = {
-    &sched_reserve,   &sched_cull,       &sched_batch,
-    &sched_on_demand, &sched_fair_share, &sched_replicated,
-    &sched_las,       &sched_oracle,     NULL};
+    &sched_reserve,    &sched_cull, &sched_batch,  &sched_on_demand, &sched_fair_share,
+    &sched_replicated, &sched_las,  &sched_oracle, &sched_guarantee, NULL};
 
 const struct sched_policy *const *sched_policies(void)
 {
@@ -50,6 +49,7 @@ struct sched_conf sched_defaults(const struct sched_policy *p)
                                               : p->remains ? DAY
                                                            : 60 * MINUTE,
                                .replicas = p->replicas,
+                               .guarantee = p->param == PARAM_GUARANTEE,
                                .spare = p->spare};
 }
 
@@ -91,6 +91,16 @@ static int set_replicas(const char *name, const char *text, uint32_t *ret, struc
     return 0;
 }
 
+static int set_guarantee(const char *name, const char *text, uint16_t *ret, struct err *e)
+{
+    int64_t n;
+    if (number_decimal(text, strlen(text), 1, UINT16_MAX, &n) < 0 || n < 1)
+        return err_set(e, ERR_INVALID, "%s:%.40s: expected a number of GPUs from 1 to %d", name,
+                       text, UINT16_MAX);
+    *ret = (uint16_t)n;
+    return 0;
+}
+
 static int choose_policy(const char *text, struct sched_conf *ret, struct err *e)
 {
     size_t len = strcspn(text, ":");
@@ -108,6 +118,8 @@ static int choose_policy(const char *text, struct sched_conf *ret, struct err *e
         rc = set_time(name, text + len + 1, &conf.half_life_us, e);
     else if (text[len] && p->param == PARAM_REPLICAS)
         rc = set_replicas(name, text + len + 1, &conf.replicas, e);
+    else if (text[len] && p->param == PARAM_GUARANTEE)
+        rc = set_guarantee(name, text + len + 1, &conf.guarantee, e);
     else if (text[len])
         rc = err_set(e, ERR_INVALID, "%.40s: %s takes no parameter", text, name);
     if (rc == 0)

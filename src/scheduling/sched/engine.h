@@ -15,6 +15,7 @@ struct planner {
     struct list growing; /* cells with a `wanted_share` */
     struct ranked *order;
     size_t order_capacity;
+    uint64_t fair_share, fair_share_pass; /* see policies/guarantee.c */
 };
 
 struct sched {
@@ -151,6 +152,9 @@ int yield_devices(struct sched *s, const struct node *n, uint64_t devices, int64
 /* What it costs to pause these: little when they are few, and will run for long anyway. */
 double yield_loss(const struct sched_conf *conf, const struct cell *const *cells, int n,
                   int64_t now);
+
+/* policies/guarantee.c. Returns false under other policies. */
+bool guarantee_reclaims(struct sched *s, const struct cell *requester, const struct cell *victim);
 
 /* headroom.c: after the requests of a pass, evicts tenants so that swapped-out ones can return */
 void headroom_keep(struct sched *s, int64_t now);

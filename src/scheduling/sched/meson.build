@@ -2,7 +2,8 @@ sched_lib = static_library('sched', 'choose.c', 'forecast.c', 'groups.c', 'headr
   'queue.c', 'request.c', 'residents.c', 'sched.c', 'slots.c', 'suspension.c', 'turns.c',
   'users.c', 'victims.c', 'yield.c', 'policies/batch.c', 'policies/cull.c',
   'policies/fair_share.c', 'policies/las.c', 'policies/on_demand.c', 'policies/oracle.c', 'policies/replicated.c',
-  'policies/reserve.c', dependencies: [base, cc.find_library('m')])
+  'policies/guarantee.c', 'policies/reserve.c', dependencies: [base, cc.find_library('m')],
+  c_args: cc.get_supported_arguments('-fno-semantic-interposition')) # lets the planner's small calls be inlined
 sched = declare_dependency(link_with: sched_lib, dependencies: base)
 
 # For other programs; see docs/reference/scheduler-library.md.

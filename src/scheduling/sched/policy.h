@@ -122,7 +122,14 @@ struct node {
     int64_t cutoff[SCHED_DEVICES];      /* cells that arrive until then go before suspended runs */
 };
 
-enum policy_param { PARAM_NONE, PARAM_HOLD, PARAM_THRESHOLD, PARAM_REPLICAS, PARAM_HALF_LIFE };
+enum policy_param {
+    PARAM_NONE,
+    PARAM_HOLD,
+    PARAM_THRESHOLD,
+    PARAM_REPLICAS,
+    PARAM_HALF_LIFE,
+    PARAM_GUARANTEE
+};
 
 struct sched_policy {
     const char *name;
@@ -149,7 +156,7 @@ static inline int64_t cell_served(const struct cell *c, int64_t now)
 double rank_submitted(const struct sched_conf *conf, const struct cell *c, int64_t now);
 
 extern const struct sched_policy sched_reserve, sched_cull, sched_batch, sched_on_demand,
-    sched_fair_share, sched_replicated, sched_las, sched_oracle;
+    sched_fair_share, sched_replicated, sched_las, sched_oracle, sched_guarantee;
 
 /* ---- placement.c: which of the nodes that fit ---- */
 

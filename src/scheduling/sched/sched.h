@@ -117,6 +117,7 @@ struct sched_conf { /* see sched_defaults() */
     bool withholds_on_release; /* sched_withhold() also applies to devices that become free later */
     uint8_t savepoints;        /* enum sched_savepoints */
     uint8_t loss_percent;      /* of a run's time that hand-overs may take; 0: SCHED_LOSS_PERCENT */
+    uint16_t guarantee;        /* guarantee: devices that each user can reclaim */
     /* Preemption, with any policy: a cell that has had devices for this long, and can afford a
      * hand-over, gives way to a waiting cell that has had less service. 0: never. */
     int64_t quantum_us;

@@ -50,6 +50,14 @@ static enum horizon later_horizon(const struct sched *s, int64_t now, const stru
     return can_leave && turns_apply(s, c) ? HORIZON_SOON : HORIZON_FINITE;
 }
 
+static bool must_yield(struct sched *s, int64_t now, const struct cell *requester,
+                       const struct cell *c)
+{
+    if (guarantee_reclaims(s, requester, c))
+        return planner_reached(s, now, turns_available_at(s, now, c));
+    return planner_reached(s, now, turns_yields_at(s, now, requester, c));
+}
+
 static void classify_running(struct sched *s, int64_t now, const struct cell *requester,
                              struct victim *v)
 {
@@ -60,7 +68,7 @@ static void classify_running(struct sched *s, int64_t now, const struct cell *re
         v->preference = PREFER_LEAVING;
     } else if (runs && turns_can_pause(s, c) && c->wanted_share && requester->wanted_share) {
         v->preference = PREFER_BLOCKED; /* or they would wait for each other */
-    } else if (runs && planner_reached(s, now, turns_yields_at(s, now, requester, c))) {
+    } else if (runs && must_yield(s, now, requester, c)) {
         bool suspends = turns_method(s, now, c, false) == METHOD_SUSPEND;
         v->preference = suspends ? PREFER_SAVING : PREFER_RUNNING;
         if (suspends)

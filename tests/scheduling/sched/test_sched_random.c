@@ -141,7 +141,8 @@ static bool in_turn(const struct game *g)
 {
     const char *name = sched_policy_name(g->policy);
     return !g->conf.limit.at_once.devices && strcmp(name, "las") != 0 &&
-           strcmp(name, "fair-share") != 0 && strcmp(name, "oracle") != 0;
+           strcmp(name, "fair-share") != 0 && strcmp(name, "oracle") != 0 &&
+           strcmp(name, "guarantee") != 0;
 }
 
 /* Where the order is that of submission: once the first has waited for too long, it starts at the
