@@ -10,6 +10,7 @@
 #include "base/sys.h"
 #include "cli/core/cli.h"
 #include "simulator/commands/simlive.h"
+#include "simulator/commands/simmodel.h"
 #include "simulator/commands/simout.h"
 #include "simulator/engine/stats.h"
 
@@ -24,6 +25,7 @@ struct job {
     uint32_t first, last, step; /* numbers of hosts */
     int64_t speed;              /* beside the daemon, so many times as fast; 0: it is not asked */
     struct sim_costs costs;
+    struct sim_model model;
     int64_t gpu_memory;       /* bytes; 0: GPUs are not shared by memory */
     struct sched_limit limit; /* of each user */
     const struct sched_placement *placement;
@@ -72,7 +74,9 @@ static int read_sweep(struct job *j, const char *text, struct err *e)
 
 static int read_speed(struct job *j, struct err *e)
 {
-    static const char *const others[] = {"hosts", "gpus", "nodes", "sweep", "policy", "gpu-memory"};
+    static const char *const others[] = {"hosts",       "gpus",       "nodes",       "sweep",
+                                         "policy",      "gpu-memory", "host-memory", "host-idle",
+                                         "checkpoints", "savepoints", "state-size"};
     for (size_t i = 0; i < COUNTOF(others); i++)
         if (cli_given(j->cli, others[i]))
             return err_set(e, ERR_INVALID,
@@ -84,10 +88,14 @@ static int read_hosts(struct job *j, struct err *e)
 {
     const struct cli *c = j->cli;
     const char *file = cli_value(c, "nodes"), *sweep = cli_value(c, "sweep");
-    int64_t hosts, gpus;
+    int64_t hosts, gpus, memory = (int64_t)UNLIMITED << 20;
     int rc = read_number(c, "gpus", 8, 0, SCHED_DEVICES, &gpus, e);
+    if (rc >= 0)
+        rc = simmodel_read_size(c, "host-memory", &memory, e);
     if (rc < 0)
         return rc;
+    if (file && cli_given(c, "host-memory"))
+        return err_set(e, ERR_INVALID, "--nodes gives each host's memory; omit --host-memory");
     if (!file + !sweep + !cli_given(c, "hosts") != 2)
         return err_set(e, ERR_INVALID,
                        "specify the hosts with exactly one of --hosts 52, --sweep hosts=48..64 and "
@@ -108,29 +116,8 @@ static int read_hosts(struct job *j, struct err *e)
         return rc;
     j->nodes = xcalloc(j->last, sizeof *j->nodes);
     for (uint32_t i = 0; i < j->last; i++)
-        j->nodes[i] = (struct sched_size){(uint32_t)gpus, UNLIMITED, UNLIMITED};
+        j->nodes[i] = (struct sched_size){(uint32_t)gpus, UNLIMITED, (uint32_t)(memory >> 20)};
     return 0;
-}
-
-/* "cold=1m" */
-static int read_cost(struct sim_costs *costs, const char *text, struct err *e)
-{
-    const struct {
-        const char *name;
-        int64_t *value;
-    } all[] = {{"warm", &costs->warm},   {"restore", &costs->restore},  {"move", &costs->move},
-               {"cold", &costs->cold},   {"pause", &costs->pause},      {"resume", &costs->resume},
-               {"carry", &costs->carry}, {"handover", &costs->handover}};
-    size_t len = strcspn(text, "=");
-    for (size_t i = 0; i < COUNTOF(all); i++)
-        if (strlen(all[i].name) == len && !strncmp(all[i].name, text, len) && text[len] &&
-            number_time(text + len + 1, all[i].value) == 0)
-            return 0;
-    return err_set(
-        e, ERR_INVALID,
-        "--cost: \"%.40s\" is not of the form cold=30s; the names are warm, restore, move, cold, "
-        "pause, resume, carry and handover",
-        text);
 }
 
 static int read_work(struct job *j, struct err *e)
@@ -149,12 +136,9 @@ static int read_work(struct job *j, struct err *e)
 
 static int read_gpu_memory(struct job *j, struct err *e)
 {
-    const char *text = cli_value(j->cli, "gpu-memory");
-    if (!text)
-        return 0;
-    if (number_bytes(text, &j->gpu_memory) < 0 || j->gpu_memory < 1 << 20 ||
-        j->gpu_memory > 1LL << 44)
-        return err_set(e, ERR_INVALID, "--gpu-memory: expected a size from 1M to 16T, such as 16G");
+    int rc = simmodel_read_size(j->cli, "gpu-memory", &j->gpu_memory, e);
+    if (rc < 0 || !j->gpu_memory)
+        return rc;
     for (uint32_t i = 0; i < j->trace.n; i++)
         if (j->trace.cells[i].gpu_memory)
             return 0;
@@ -201,8 +185,10 @@ static int read_options(struct job *j, struct err *e)
         rc = err_wrap(e, "--placement");
     if (rc >= 0 && (text = cli_value(j->cli, "carbon")))
         rc = carbon_open_with(text, input_read, &j->carbon, e) < 0 ? err_wrap(e, "--carbon") : 0;
-    for (int i = 0; rc >= 0 && (text = cli_nth(j->cli, "cost", i)); i++)
-        rc = read_cost(&j->costs, text, e);
+    if (rc >= 0)
+        rc = simmodel_read_costs(j->cli, &j->costs, e);
+    if (rc >= 0)
+        rc = simmodel_read(j->cli, &j->model, e);
     for (int i = 0; rc >= 0 && (text = cli_nth(j->cli, "policy", i)); i++)
         rc = sched_choose(text, &conf, e) < 0 ? err_wrap(e, "--policy") : 0;
     if (rc >= 0)
@@ -372,6 +358,7 @@ static void tell_refused(const struct job *j, const struct sim_result *r)
 static int run_one(struct job *j, const char *policy, int first, struct err *e)
 {
     struct sim_conf conf = {.costs = j->costs,
+                            .model = j->model,
                             .nodes = j->nodes,
                             .nnodes = j->hosts,
                             .gpu_memory = j->gpu_memory,
@@ -399,6 +386,9 @@ static int run_one(struct job *j, const char *policy, int first, struct err *e)
         tell_refused(j, &r);
     json_t *row = row_of(j, &conf.sched, &r);
     json_array_append_new(j->rows, row);
+    json_object_set_new(row, "suspensions", json_integer((json_int_t)r.suspensions));
+    if (j->model.host_idle)
+        json_object_set_new(row, "host_starts", json_integer((json_int_t)r.host_starts));
     if (j->gpu_memory)
         json_object_set_new(row, "evictions", json_integer((json_int_t)r.evictions));
     if (j->carbon)
@@ -417,7 +407,7 @@ static int run_hosts(struct job *j, struct err *e)
 {
     static const char *const usual[] = {"reserve",     "cull:30m",   "batch-fcfs", "on-demand",
                                         "fair-share",  "replicated", "las",        "oracle",
-                                        "interactive", NULL};
+                                        "interactive", "guarantee",  NULL};
     const char *policy;
     int rc = 0;
     for (int i = 0; rc >= 0; i++) {
@@ -463,13 +453,17 @@ static int run_live(struct job *j, struct err *e)
 {
     struct sched_size machine;
     struct sim_result r;
-    struct sim_conf conf = {.costs = j->costs,
-                            .nodes = &machine,
-                            .nnodes = 1,
-                            .sample_us = j->out ? simout_sample_us(j->out) : 0};
+    /* A signal pauses any cell on simulated devices, and a cell that sleeps has no savepoint. */
+    struct sim_conf conf = {
+        .costs = j->costs,
+        .model = {.checkpoints = SIM_CHECKPOINTS_ALL, .savepoints = SCHED_SAVEPOINTS_OFF},
+        .nodes = &machine,
+        .nnodes = 1,
+        .sample_us = j->out ? simout_sample_us(j->out) : 0};
     int rc = simlive_daemon(j->cli, &conf.sched, &machine, e);
     if (rc < 0)
         return rc;
+    machine.memory = UNLIMITED;
     j->hosts = 1;
     j->policy = sched_policy_name(conf.sched.policy);
     j->began_us = sys.mono_us();
@@ -497,7 +491,7 @@ static int write_summary(const struct job *j, struct err *e)
 
 static int run_sim(struct cli *c, struct err *e)
 {
-    struct job j = {.cli = c, .costs = sim_costs, .rows = json_array()};
+    struct job j = {.cli = c, .rows = json_array()};
     const char *out = cli_value(c, "out");
     int rc = check_standard_input(c, e);
     if (rc >= 0)
@@ -534,14 +528,21 @@ static const struct cli_option options[] = {
     {"nodes", 0, "NODES_FILE", "read heterogeneous hosts from a CSV file"},
     {"sweep", 0, "hosts=A..B[:STEP]", "run once for each host count in the range"},
     {"policy", 0, "NAME[:PARAMETER]",
-     "reserve, cull:30m, batch-fcfs, on-demand, fair-share:1d, replicated:3, las:10m, oracle or "
-     "interactive; +preempt[:TIME] may follow; repeatable (default: all)"},
+     "reserve, cull:30m, batch-fcfs, on-demand, fair-share:1d, replicated:3, las:10m, oracle, "
+     "guarantee:1 or interactive; +preempt[:TIME] may follow; repeatable (default: all)"},
     {"gpu-memory", 0, "SIZE", "memory of each GPU; cells of known size then share a GPU"},
     {"live", 0, "SPEED",
      "also replay the workload on the running daemon's simulated devices, SPEED times faster"},
-    {"cost", 0, "NAME=TIME",
-     "duration of an action, such as cold=1m: warm, restore, move, cold, pause, resume, carry, "
-     "handover (per GiB)"},
+    {"cost", 0, "NAME=TIME", "duration of an action, such as cold=1m: " SIMMODEL_COSTS},
+    {"checkpoints", 0, "WHICH",
+     "cells that the driver can pause: those on one GPU (single, the default), all or off"},
+    {"savepoints", 0, "WHEN",
+     "preemption through savepoints, as in the daemon: auto (the default), always or off"},
+    {"state-size", 0, "SIZE", "saved state of a cell whose size the workload lacks (default: 1G)"},
+    {"host-memory", 0, "SIZE",
+     "memory of each host, for requests and the driver's checkpoints (default: unlimited)"},
+    {"host-idle", 0, "TIME",
+     "hosts start on demand, and stop after this long without a cell (default: they always run)"},
     {"placement", 0, "NAME",
      "host selection: least free capacity (pack, the default), most free capacity (spread) or "
      "least fragmentation (fgd)"},

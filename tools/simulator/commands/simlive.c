@@ -64,6 +64,7 @@ int simlive_daemon(const struct cli *c, struct sched_conf *ret, struct sched_siz
                        "--live: the daemon has no devices; start it with --simulated-devices 4");
     *ret = sched_machine(policy, json_get_int(answer, "long_s", 0) * SCHED_SECOND);
     ret->quantum_us = json_get_int(answer, "preempt_s", 0) * SCHED_SECOND;
+    ret->loss_percent = (uint8_t)json_get_int(answer, "max_loss", 0);
     ret->half_life_us = json_get_int(answer, "half_life_s", 0) * SCHED_SECOND;
     rc = sched_limit_parse(json_get_str(answer, "user_limit", ""), &ret->limit, e);
     if (rc < 0)

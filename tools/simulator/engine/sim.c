@@ -1,9 +1,11 @@
 #include "simulator/engine/sim.h"
 
 #include "base/alloc.h"
-#include "sched/sharing.h"
+#include "sched/policy.h"
+#include "sched/suspension.h"
+#include "simulator/engine/processes.h"
 
-enum kind { ARRIVES, BEGINS, ENDS, PAUSED, EVICTED, KINDS };
+enum kind { ARRIVES, BEGINS, PROTECTED, ENDS, PAUSED, PAUSE_FAILED, SUSPENDED, RETURNS, EVICTED };
 
 struct event {
     int64_t at;
@@ -12,21 +14,14 @@ struct event {
     enum kind kind;
 };
 
-struct run { /* of a cell, until it has ended */
+struct cell_run { /* of a cell, until it has ended */
     int64_t left, since;
     uint32_t number; /* the scheduler's */
     uint32_t runs;   /* tells an end that was planned before a pause */
     uint32_t share;  /* of a GPU's memory, if it shares by memory; otherwise 0 */
     uint32_t speed;  /* in thousandths; concurrent cells split their GPU's time */
     bool is_running;
-};
-
-/* The memory that a kernel has on a shared GPU, or swapped out. */
-struct tenant {
-    uint32_t cell;  /* its latest */
-    uint32_t share; /* 0: it has none */
-    bool is_swapped;
-    int64_t evicted_at; /* when the eviction in progress is over; 0: there is none */
+    bool is_protected; /* it has a rehearsed savepoint */
 };
 
 struct sim {
@@ -36,27 +31,20 @@ struct sim {
     struct sched *sched;
     struct event *heap;
     size_t n, cap;
-    struct run *runs;
+    struct cell_run *runs;
     uint32_t *cells, ncells; /* of the trace, by the scheduler's number */
     uint32_t *kernels;       /* by session; SCHED_NONE */
-    struct tenant *tenants;  /* by the scheduler's number of the kernel */
+    struct processes processes;
     bool shares_gpus;
+    bool preempts;    /* as the daemon does, and not as a bound */
+    bool has_started; /* the cell that is being submitted */
+    uint64_t pauses;
+    double saving; /* device-microseconds, which the scheduler counts as used */
     uint32_t submitting;
     uint64_t order;
     uint32_t ended; /* cells */
     int64_t now;
 };
-
-/* H200s with 100 Gbit/s between hosts, 8 GB of each device in use: docs/guides/simulator.md says
- * where each figure comes from. */
-const struct sim_costs sim_costs = {.warm = 20000,
-                                    .restore = 300000,
-                                    .move = 100000,
-                                    .cold = 30 * SCHED_SECOND,
-                                    .pause = 1700000,
-                                    .resume = 1000000,
-                                    .carry = 5 * SCHED_SECOND,
-                                    .handover = 450000};
 
 /* ---- what is to come: a heap ---- */
 
@@ -95,51 +83,28 @@ static struct event next(struct sim *s)
 
 /* ---- what the scheduler wants ---- */
 
-static int64_t cost(const struct sim *s, const struct sched_action *a)
+static uint32_t kernel_for(const struct sim *s, uint32_t cell)
+{
+    return s->kernels[s->t->cells[cell].session];
+}
+
+static struct sched_suspension suspension_cost(const struct sim *s, uint32_t cell)
 {
     const struct sim_costs *c = &s->conf->costs;
-    if (a->act == SCHED_RESUME)
-        return c->resume + (a->how == SCHED_MOVE || a->how == SCHED_RESTORE ? c->carry : 0);
-    return a->how == SCHED_WARM      ? c->warm
-           : a->how == SCHED_RESTORE ? c->restore
-           : a->how == SCHED_MOVE    ? c->restore + c->move
-                                     : c->cold;
-}
-
-static int64_t handover(const struct sim *s, uint32_t share)
-{
-    double gib = (double)s->conf->gpu_memory / (1 << 30) * share / SCHED_WHOLE;
-    return (int64_t)(gib * (double)s->conf->costs.handover);
-}
-
-/* Published checkpoints take about twice as long as restores. */
-static int64_t swap_out_cost(const struct sim *s, uint32_t share)
-{
-    return handover(s, share) * 2 / 3;
-}
-
-static int64_t shared_start_cost(struct sim *s, const struct sched_action *a, const struct run *r)
-{
-    const struct sim_costs *c = &s->conf->costs;
-    struct tenant *t = &s->tenants[a->kernel];
-    int64_t delay = t->evicted_at ? t->evicted_at - s->now : 0;
-    if (t->is_swapped || t->evicted_at)
-        delay += handover(s, t->share) / 3;
-    if (a->how == SCHED_MOVE && t->share)
-        delay += c->carry;
-    *t = (struct tenant){.cell = t->cell, .share = r->share};
-    return delay + c->warm;
+    int64_t state = costs_state(&s->conf->model, &s->t->cells[cell]);
+    return (struct sched_suspension){.save_us = c->exit + costs_for_size(c->save, state),
+                                     .restart_us = c->restart + costs_for_size(c->load, state)};
 }
 
 static void plan_end(struct sim *s, uint32_t cell)
 {
-    struct run *r = &s->runs[cell];
+    struct cell_run *r = &s->runs[cell];
     r->since = s->now;
     r->is_running = true;
     plan(s, s->now + r->left * SCHED_WHOLE / r->speed, ENDS, cell);
 }
 
-static void cancel_end(struct sim *s, struct run *r)
+static void cancel_end(struct sim *s, struct cell_run *r)
 {
     int64_t done = (s->now - r->since) * r->speed / SCHED_WHOLE;
     r->left -= done < r->left ? done : r->left;
@@ -149,7 +114,7 @@ static void cancel_end(struct sim *s, struct run *r)
 
 static void change_speed(struct sim *s, uint32_t cell, uint32_t speed)
 {
-    struct run *r = &s->runs[cell];
+    struct cell_run *r = &s->runs[cell];
     bool was_running = r->is_running;
     if (was_running)
         cancel_end(s, r);
@@ -158,42 +123,59 @@ static void change_speed(struct sim *s, uint32_t cell, uint32_t speed)
         plan_end(s, cell);
 }
 
-static void evict(struct sim *s, struct tenant *t)
+static void evict(struct sim *s, uint32_t kernel)
 {
-    if (t->evicted_at)
+    struct process *p = &s->processes.items[kernel];
+    if (p->evicted_at)
         return;
-    t->evicted_at = s->now + swap_out_cost(s, t->share) + 1;
+    p->evicted_at = s->now + processes_evict(&s->processes, kernel) + 1;
     s->result->evictions++;
-    plan(s, t->evicted_at, EVICTED, t->cell);
+    plan(s, p->evicted_at, EVICTED, (uint32_t)(p->cell - s->t->cells));
+}
+
+static void preempt(struct sim *s, const struct sched_action *a, uint32_t cell)
+{
+    cancel_end(s, &s->runs[cell]);
+    if (a->act == SCHED_SUSPEND) {
+        int64_t cost = suspension_cost(s, cell).save_us;
+        uint32_t held = s->t->cells[cell].need.devices * sched_charged_share(s->sched, a->cell);
+        s->saving += (double)cost * held / SCHED_WHOLE;
+        s->result->suspensions++;
+        plan(s, s->now + cost, SUSPENDED, cell);
+    } else {
+        int64_t cost = processes_swap_out(&s->processes, a->kernel);
+        if (cost < 0) {
+            plan(s, s->now, PAUSE_FAILED, cell);
+            return;
+        }
+        plan(s, s->now + cost, PAUSED, cell);
+    }
+    s->result->cells[cell].pauses++;
+    s->pauses++;
 }
 
 static void act(void *arg, const struct sched_action *a)
 {
     struct sim *s = arg;
     if (a->act == SCHED_EVICT)
-        evict(s, &s->tenants[a->kernel]);
+        evict(s, a->kernel);
     if (a->cell == SCHED_NONE)
         return;
     /* a cell may start before sched_submit() has told its number */
     uint32_t cell = s->submitting;
     if (a->cell < s->ncells && s->cells[a->cell] != SCHED_NONE)
         cell = s->cells[a->cell];
-    struct run *r = &s->runs[cell];
+    struct cell_run *r = &s->runs[cell];
     if (a->act == SCHED_CHARGED) {
         change_speed(s, cell, sched_charged_share(s->sched, a->cell));
-    } else if (a->act == SCHED_PAUSE) {
-        cancel_end(s, r);
-        s->result->cells[cell].pauses++;
-        s->tenants[a->kernel].is_swapped = true;
-        plan(s, s->now + (r->share ? swap_out_cost(s, r->share) : s->conf->costs.pause), PAUSED,
-             cell);
-    } else if (r->share) {
-        r->speed = r->share; /* until SCHED_CHARGED, which follows unless that is right */
-        plan(s, s->now + shared_start_cost(s, a, r), BEGINS, cell);
+    } else if (a->act == SCHED_PAUSE || a->act == SCHED_SUSPEND) {
+        preempt(s, a, cell);
     } else {
-        if (a->devices)
-            s->tenants[a->kernel] = (struct tenant){.cell = cell};
-        plan(s, s->now + cost(s, a), BEGINS, cell);
+        if (r->share)
+            r->speed = r->share; /* until SCHED_CHARGED, which follows unless that is right */
+        s->has_started |= cell == s->submitting;
+        int64_t delay = processes_start(&s->processes, s->now, a, &s->t->cells[cell], r->share);
+        plan(s, s->now + delay, BEGINS, cell);
     }
 }
 
@@ -203,7 +185,7 @@ static void follow(struct sim *s, uint32_t cell)
 {
     const struct trace_cell *c = &s->t->cells[cell];
     if (c->next == SCHED_NONE) {
-        s->tenants[s->kernels[c->session]] = (struct tenant){0};
+        processes_close(&s->processes, s->kernels[c->session]);
         sched_closed(s->sched, s->now, s->kernels[c->session]);
         return;
     }
@@ -238,28 +220,85 @@ static bool defer(struct sim *s, uint32_t cell)
     return r->deferred > 0;
 }
 
-/* Describes the kernel to the scheduler, and returns what its cell requests. A cell that needs more
- * memory than a GPU has gets all of it. */
+/* Tells the scheduler what it costs to take the cell's kernel off its GPUs. */
+static void describe(struct sim *s, uint32_t cell, uint64_t movable)
+{
+    const struct sim_costs *c = &s->conf->costs;
+    uint32_t share = s->runs[cell].share;
+    struct sched_tenant traits = {
+        .elastic = share > 0, .movable = movable, .handover_us = c->pause + c->resume};
+    if (share)
+        traits.handover_us = processes_handover(&s->processes, share);
+    if (!costs_can_checkpoint(&s->conf->model, &s->t->cells[cell]))
+        traits.eviction = SCHED_EVICTION_COSTLY;
+    if (s->shares_gpus || s->preempts)
+        sched_describe(s->sched, s->now, kernel_for(s, cell), &traits);
+}
+
+/* Returns what the cell requests. A cell that needs more memory than a GPU has gets all of it. */
 static struct sched_need prepare_request(struct sim *s, uint32_t cell)
 {
     const struct trace_cell *c = &s->t->cells[cell];
-    uint32_t kernel = s->kernels[c->session];
-    struct tenant *t = &s->tenants[kernel];
-    struct run *r = &s->runs[cell];
+    struct cell_run *r = &s->runs[cell];
     struct sched_need need = c->need;
-    struct sched_tenant traits = {.handover_us = s->conf->costs.pause + s->conf->costs.resume};
     int64_t capacity = s->conf->gpu_memory;
-    t->cell = cell;
     r->speed = SCHED_WHOLE;
     if (s->shares_gpus && c->gpu_memory && need.devices == 1 && need.share == SCHED_WHOLE) {
         int64_t bytes = c->gpu_memory < capacity ? c->gpu_memory : capacity;
         r->share = (uint32_t)((bytes * SCHED_WHOLE + capacity - 1) / capacity);
         need.share = r->share;
-        traits = (struct sched_tenant){.elastic = true, .handover_us = handover(s, r->share)};
     }
-    if (s->shares_gpus || s->conf->sched.quantum_us)
-        sched_describe(s->sched, s->now, kernel, &traits);
+    describe(s, cell, 0);
     return need;
+}
+
+/* Returns devices that keep the kernel on its node, or 0. The daemon migrates a kernel only if its
+ * node is full, whereas the scheduler's placement would move it to pack the nodes. */
+static uint64_t home_devices(const struct sim *s, uint32_t cell)
+{
+    const struct sched_policy *policy = s->conf->sched.policy;
+    const struct trace_cell *c = &s->t->cells[cell];
+    if (policy->holds || policy->cold || policy->stage == SCHED_BOUND)
+        return 0;
+    if (s->conf->nnodes == 1 || s->shares_gpus || c->need.share != SCHED_WHOLE)
+        return 0;
+    return processes_home_devices(&s->processes, kernel_for(s, cell), c);
+}
+
+/* Returns the shared GPU that a process gets when it initializes CUDA and cannot leave, or 0. */
+static uint64_t bind_device(struct sim *s, uint32_t cell)
+{
+    if (s->conf->nnodes > 1 || !s->runs[cell].share)
+        return 0;
+    if (costs_can_checkpoint(&s->conf->model, &s->t->cells[cell]))
+        return 0;
+    return processes_bind(&s->processes, kernel_for(s, cell));
+}
+
+/* Queues a new cell, or the rest of a suspended one. */
+static void submit(struct sim *s, uint32_t cell)
+{
+    uint32_t kernel = kernel_for(s, cell);
+    struct sched_need need = prepare_request(s, cell);
+    uint64_t home = home_devices(s, cell);
+    uint64_t bound = bind_device(s, cell);
+    s->submitting = cell;
+    s->has_started = false;
+    sched_require(s->sched, kernel, home | bound);
+    int64_t number = sched_submit(s->sched, s->now, kernel, &need, s->runs[cell].left,
+                                  s->result->refused ? NULL : &s->result->refusal);
+    sched_require(s->sched, kernel, bound);
+    if (number < 0) {
+        s->result->cells[cell].began = -1;
+        s->processes.items[kernel].awaited = 0;
+        s->result->refused++;
+        sched_forget_run(s->sched, s->now, kernel);
+        follow(s, cell);
+        return;
+    }
+    remember(s, (uint32_t)number, cell);
+    if (home && !s->has_started) /* those devices are promised to another cell */
+        sched_tick(s->sched, s->now);
 }
 
 static void arrives(struct sim *s, uint32_t cell)
@@ -273,53 +312,119 @@ static void arrives(struct sim *s, uint32_t cell)
     r->submitted = s->now;
     r->began = r->ended = -1;
     s->runs[cell].left = c->length;
-    struct sched_need need = prepare_request(s, cell);
-    s->submitting = cell;
-    int64_t number = sched_submit(s->sched, s->now, s->kernels[c->session], &need, c->length,
-                                  s->result->refused ? NULL : &s->result->refusal);
-    if (number < 0) {
-        s->result->refused++;
-        follow(s, cell);
-        return;
-    }
-    remember(s, (uint32_t)number, cell);
+    submit(s, cell);
 }
 
-static void finish_eviction(struct sim *s, uint32_t kernel)
+static void offer(struct sim *s, uint32_t cell)
 {
-    struct tenant *t = &s->tenants[kernel];
-    if (t->evicted_at != s->now) /* it has been given its GPU again, or closed */
+    if (s->result->cells[cell].ended >= 0)
         return;
-    t->evicted_at = 0;
-    t->is_swapped = true;
-    sched_left(s->sched, s->now, kernel);
+    struct sched_suspension cost = suspension_cost(s, cell);
+    s->runs[cell].is_protected = true;
+    sched_offer(s->sched, s->now, kernel_for(s, cell), &cost);
+}
+
+static void begins(struct sim *s, uint32_t cell)
+{
+    const struct trace_cell *c = &s->t->cells[cell];
+    const struct cell_run *r = &s->runs[cell];
+    int64_t protect = s->conf->costs.protect;
+    if (s->result->cells[cell].began < 0) {
+        s->result->cells[cell].began = s->now;
+        if (s->preempts && c->length > protect && costs_can_suspend(&s->conf->model, c))
+            plan(s, s->now + protect, PROTECTED, cell);
+    }
+    sched_began(s->sched, s->now, r->number);
+    sched_set_preemptible(s->sched, r->number, costs_can_checkpoint(&s->conf->model, c));
+    plan_end(s, cell);
+    if (r->is_protected)
+        offer(s, cell);
+}
+
+static void finish_eviction(struct sim *s, uint32_t cell)
+{
+    struct process *p = &s->processes.items[kernel_for(s, cell)];
+    if (p->evicted_at != s->now) /* it has been given its GPU again, or closed */
+        return;
+    p->evicted_at = 0;
+    sched_left(s->sched, s->now, kernel_for(s, cell));
+}
+
+static void finish_pause(struct sim *s, uint32_t cell)
+{
+    if (s->t->cells[cell].need.devices == 1) /* the driver can restore it on any GPU of its node */
+        describe(s, cell, UINT64_MAX);
+    processes_paused(&s->processes, kernel_for(s, cell));
+    sched_paused(s->sched, s->now, s->runs[cell].number);
+}
+
+static void fail_pause(struct sim *s, uint32_t cell)
+{
+    plan_end(s, cell);
+    sched_pause_failed(s->sched, s->now, s->runs[cell].number);
+}
+
+static void end_lease(struct sim *s, uint32_t cell)
+{
+    uint32_t number = s->runs[cell].number;
+    s->cells[number] = SCHED_NONE;
+    processes_ended(&s->processes, s->now, kernel_for(s, cell));
+    sched_ended(s->sched, s->now, number);
+}
+
+static void finish_suspension(struct sim *s, uint32_t cell)
+{
+    s->processes.items[kernel_for(s, cell)].place = PROCESS_SUSPENDED;
+    sched_suspended(s->sched, s->now, s->runs[cell].number);
+    end_lease(s, cell);
+    plan(s, s->now + s->conf->costs.restart, RETURNS, cell);
+}
+
+static void ends(struct sim *s, uint32_t cell)
+{
+    struct cell_run *r = &s->runs[cell];
+    s->result->cells[cell].ended = s->now;
+    s->ended++;
+    r->is_running = false;
+    if (r->share && s->t->cells[cell].next != SCHED_NONE)
+        sched_stays(s->sched, r->number);
+    end_lease(s, cell);
+    if (r->is_protected)
+        sched_offer(s->sched, s->now, kernel_for(s, cell), NULL);
+    follow(s, cell);
 }
 
 static void happens(struct sim *s, const struct event *e)
 {
-    struct run *r = &s->runs[e->cell];
-    if (e->kind == ARRIVES) {
-        arrives(s, e->cell);
-    } else if (e->kind == BEGINS) {
-        struct sim_cell *c = &s->result->cells[e->cell];
-        c->began = c->began < 0 ? s->now : c->began;
-        sched_began(s->sched, s->now, r->number);
-        sched_set_preemptible(s->sched, r->number, true);
-        plan_end(s, e->cell);
-    } else if (e->kind == EVICTED) {
-        finish_eviction(s, s->kernels[s->t->cells[e->cell].session]);
-    } else if (e->kind == PAUSED) {
-        sched_paused(s->sched, s->now, r->number);
-    } else if (e->run == r->runs) { /* else it was paused before */
-        s->result->cells[e->cell].ended = s->now;
-        s->cells[r->number] = SCHED_NONE;
-        s->ended++;
-        r->is_running = false;
-        if (r->share && s->t->cells[e->cell].next != SCHED_NONE)
-            sched_stays(s->sched, r->number);
-        sched_ended(s->sched, s->now, r->number);
-        follow(s, e->cell);
+    static void (*const handlers[])(struct sim *, uint32_t) = {[ARRIVES] = arrives,
+                                                               [BEGINS] = begins,
+                                                               [PROTECTED] = offer,
+                                                               [ENDS] = ends,
+                                                               [PAUSED] = finish_pause,
+                                                               [PAUSE_FAILED] = fail_pause,
+                                                               [SUSPENDED] = finish_suspension,
+                                                               [RETURNS] = submit,
+                                                               [EVICTED] = finish_eviction};
+    if (e->kind == ENDS && e->run != s->runs[e->cell].runs) /* it was preempted before */
+        return;
+    handlers[e->kind](s, e->cell);
+}
+
+/* Restricts a policy that preempts to what the daemon can do: a paused process stays on its node,
+ * not every cell can be paused, and no node is kept free. */
+static struct sched_conf configure_scheduler(struct sim *s)
+{
+    struct sched_conf conf = s->conf->sched;
+    s->shares_gpus = s->conf->gpu_memory && conf.policy->stage == SCHED_LIVE;
+    if (conf.policy->stage != SCHED_BOUND)
+        s->preempts = conf.quantum_us || conf.policy->remains || conf.guarantee;
+    conf.memory_stays |= s->shares_gpus || s->preempts;
+    conf.savepoints = (uint8_t)s->conf->model.savepoints;
+    if (s->preempts) {
+        conf.stays = true;
+        conf.spare = 0;
     }
+    return conf;
 }
 
 static void begin(struct sim *s)
@@ -371,10 +476,11 @@ void sim_run(const struct trace *t, const struct sim_conf *conf, struct sim_resu
     s.kernels = xcalloc(t->sessions + 1, sizeof *s.kernels);
     if (conf->clock_us)
         ret->took = xcalloc(SIM_SLOW + 1, sizeof *ret->took);
-    s.tenants = xcalloc(t->sessions + 1, sizeof *s.tenants);
-    s.shares_gpus = conf->gpu_memory && sched_policy_stage(conf->sched.policy) == SCHED_LIVE;
-    struct sched_conf sched = conf->sched;
-    sched.memory_stays |= s.shares_gpus;
+    s.processes = (struct processes){.conf = conf,
+                                     .count = t->sessions,
+                                     .items = xcalloc(t->sessions + 1, sizeof(struct process)),
+                                     .hosts = xcalloc(conf->nnodes + 1, sizeof(struct host))};
+    struct sched_conf sched = configure_scheduler(&s);
     s.sched = sched_new(&sched, act, &s);
     begin(&s);
     while (s.n > 0) {
@@ -388,12 +494,16 @@ void sim_run(const struct trace *t, const struct sim_conf *conf, struct sim_resu
     }
     ret->ended = s.now;
     ret->totals = sched_totals(s.sched, s.now);
+    ret->totals.pauses = s.pauses; /* the scheduler also counts those that failed */
+    ret->totals.used -= s.saving;
+    ret->host_starts = s.processes.boots;
     sched_free(s.sched);
     free(s.heap);
     free(s.runs);
     free(s.cells);
     free(s.kernels);
-    free(s.tenants);
+    free(s.processes.items);
+    free(s.processes.hosts);
 }
 
 uint32_t sim_took(const struct sim_result *r, double percent)

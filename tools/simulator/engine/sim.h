@@ -10,23 +10,12 @@
 
 #include "device/carbon.h"
 #include "sched/sched.h"
-#include "simulator/engine/trace.h"
-
-struct sim_costs {    /* microseconds */
-    int64_t warm;     /* a cell begins in a process that is there */
-    int64_t restore;  /* a process is made from the state that its node has */
-    int64_t move;     /* beyond that: the state comes from another node */
-    int64_t cold;     /* a job or a process with nothing in it */
-    int64_t pause;    /* until the devices of a running cell are free */
-    int64_t resume;   /* until it goes on, on the same node */
-    int64_t carry;    /* beyond that, on another one */
-    int64_t handover; /* per GiB, out and back in; replaces pause and resume on a shared GPU */
-};
-extern const struct sim_costs sim_costs;
+#include "simulator/engine/costs.h"
 
 struct sim_conf {
     struct sched_conf sched;
     struct sim_costs costs;
+    struct sim_model model;
     const struct sched_size *nodes;
     uint32_t nnodes;
     /* Bytes of each GPU. If not 0, single-GPU cells of known size share by memory, under the
@@ -43,7 +32,7 @@ struct sim_conf {
 struct sim_cell {                    /* what became of a cell of the trace */
     int64_t deferred;                /* waited for cleaner energy before it was submitted */
     int64_t submitted, began, ended; /* began: its first code; -1: refused */
-    uint32_t pauses;
+    uint32_t pauses;                 /* by either method */
 };
 
 #define SIM_SLOW 10000 /* microseconds; slower decisions count as these */
@@ -52,7 +41,9 @@ struct sim_result {
     struct sched_totals totals;
     struct sim_cell *cells; /* as in the trace */
     uint64_t events, refused;
-    uint64_t evictions; /* of idle kernels from a shared GPU */
+    uint64_t evictions;   /* of idle kernels from a shared GPU */
+    uint64_t suspensions; /* those of totals.pauses that went through a savepoint */
+    uint64_t host_starts;
     struct err refusal; /* of the first cell that no node could ever run */
     int64_t ended;
     struct sched_totals *samples; /* after each sample_us */

@@ -1,6 +1,7 @@
 #include "simulator/engine/trace.h"
 
 #include <string.h>
+#include <strings.h>
 
 #include "base/alloc.h"
 #include "base/buf.h"
@@ -18,6 +19,27 @@
 static uint32_t whole_cores(int64_t thousandths)
 {
     return (uint32_t)((thousandths + 999) / 1000);
+}
+
+static int read_preemption(const struct trace_reader *r, enum trace_preemption *ret, struct err *e)
+{
+    static const char *const names[] = {[TRACE_PREEMPTION_NEVER] = "never",
+                                        [TRACE_PREEMPTION_CHECKPOINT] = "checkpoint",
+                                        [TRACE_PREEMPTION_SAVEPOINT] = "savepoint",
+                                        [TRACE_PREEMPTION_BOTH] = "both"};
+    int column = r->columns[TRACE_PREEMPTION];
+    if (column < 0)
+        return 0;
+    const char *text = table_text(r->table, column);
+    /* "None" could mean a missing value as well as "never", so it is refused. */
+    if (table_is_missing(r->table, column) && strcasecmp(text, "none") != 0)
+        return 0;
+    for (size_t i = TRACE_PREEMPTION_NEVER; i < COUNTOF(names); i++)
+        if (!strcasecmp(text, names[i])) {
+            *ret = (enum trace_preemption)i;
+            return 0;
+        }
+    return table_field_error(r->table, column, "is not never, checkpoint, savepoint or both", e);
 }
 
 /* Adds the next row. Returns 1, or 0 at the end. */
@@ -53,7 +75,11 @@ static int read_cell(struct trace_reader *r, struct trace_builder *b, struct err
                                        .cores = whole_cores(v[TRACE_CORES]),
                                        .memory = (uint32_t)v[TRACE_MEMORY]},
                               .gpu_memory = v[TRACE_GPU_MEMORY] << 20,
+                              .state = v[TRACE_STATE] << 20,
                               .deferrable = v[TRACE_DEFERRABLE]};
+    rc = read_preemption(r, &cell.preemption, e);
+    if (rc < 0)
+        return rc;
     rc = trace_builder_add(
         b, cell, (struct trace_names){id, session >= 0, user < 0 ? NULL : table_text(t, user)}, e);
     return rc < 0 ? rc : 1;

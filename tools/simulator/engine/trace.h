@@ -8,13 +8,24 @@
 
 #include "sched/sched.h"
 
+/* How a running cell can give up its devices. */
+enum trace_preemption {
+    TRACE_PREEMPTION_UNKNOWN,
+    TRACE_PREEMPTION_NEVER,
+    TRACE_PREEMPTION_CHECKPOINT,
+    TRACE_PREEMPTION_SAVEPOINT,
+    TRACE_PREEMPTION_BOTH
+};
+
 struct trace_cell {
     int64_t start, length; /* microseconds; start from the beginning of the trace */
     struct sched_need need;
     uint32_t session, next; /* next: of the same session; SCHED_NONE */
     uint32_t user;
+    enum trace_preemption preemption;
     int64_t deferrable; /* it may start so much later, when the grid emits less; 0: not */
     int64_t gpu_memory; /* bytes in use on each of its GPUs; 0: unknown */
+    int64_t state;      /* bytes that its savepoint has; 0: unknown */
 };
 
 struct trace {

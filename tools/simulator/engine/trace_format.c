@@ -31,6 +31,8 @@ static const struct trace_format trace_formats[] = {
       [TRACE_CORES] = {"cpu_milli", false},
       [TRACE_MEMORY] = {"memory_mib", false},
       [TRACE_GPU_MEMORY] = {"gpu_memory_mib", false},
+      [TRACE_STATE] = {"state_mib", false},
+      [TRACE_PREEMPTION] = {"preemption", false},
       [TRACE_USER] = {"user", false},
       [TRACE_DEFERRABLE] = {"deferrable_s", false}},
      ""},
@@ -68,7 +70,7 @@ static const int64_t field_max[TRACE_NUMBERS] = {
     [TRACE_SUBMITTED] = 100 * YEAR, [TRACE_BEGAN] = 100 * YEAR, [TRACE_ENDED] = 100 * YEAR,
     [TRACE_LENGTH] = 10 * YEAR,     [TRACE_DEFERRABLE] = YEAR,  [TRACE_DEVICES] = 100000,
     [TRACE_SHARE] = SCHED_WHOLE,    [TRACE_CORES] = 1000000000, [TRACE_MEMORY] = 1 << 30,
-    [TRACE_GPU_MEMORY] = 1 << 24};
+    [TRACE_GPU_MEMORY] = 1 << 24,   [TRACE_STATE] = 1 << 24};
 
 /* Counts the required columns that are present; a complete format beats all incomplete ones. */
 static int score_format(const struct table *t, const struct trace_format *format)

@@ -16,10 +16,12 @@ enum trace_field {
     TRACE_CORES,      /* thousandths */
     TRACE_MEMORY,     /* MiB */
     TRACE_GPU_MEMORY, /* MiB */
+    TRACE_STATE,      /* MiB */
     TRACE_NUMBERS,
     TRACE_SESSION = TRACE_NUMBERS, /* rows with equal values run one after another */
     TRACE_NAME,                    /* identifies a row that is a session of its own */
     TRACE_USER,
+    TRACE_PREEMPTION,
     TRACE_FIELDS
 };
 

@@ -36,35 +36,35 @@ static void test_formats(void **state)
          2,
          1,
          0,
-         {10500000, 250000, {1, 1000, 0, 0}, 0, SCHED_NONE, 0, 0, 0}},
+         {10500000, 250000, {1, 1000, 0, 0}, 0, SCHED_NONE, 0, 0, 0, 0, 0}},
         {"session,start_s,duration_s,gpus,gpu_milli,cpu_milli,memory_mib\r\n1,0,1,1,250,1500,"
          "64\r\n",
          1,
          1,
          0,
-         {0, SECOND, {1, 250, 2, 64}, 0, SCHED_NONE, 0, 0, 0}},
+         {0, SECOND, {1, 250, 2, 64}, 0, SCHED_NONE, 0, 0, 0, 0, 0}},
         {"submit_s,duration_s,gpus,vc\n9,3,1,a\n4,2,8,b",
          2,
          2,
          0,
-         {5 * SECOND, 3 * SECOND, {1, 1000, 0, 0}, 0, SCHED_NONE, 0, 0, 0}},
+         {5 * SECOND, 3 * SECOND, {1, 1000, 0, 0}, 0, SCHED_NONE, 0, 0, 0, 0, 0}},
         {"session,start_s,duration_s,gpus,user\n1,0,1,1,ann\n2,5,1,1,bob\n3,7,2,1,ann\n",
          3,
          3,
          0,
-         {7 * SECOND, 2 * SECOND, {1, 1000, 0, 0}, 2, SCHED_NONE, 0, 0, 0}},
+         {7 * SECOND, 2 * SECOND, {1, 1000, 0, 0}, 2, SCHED_NONE, 0, 0, 0, 0, 0}},
         {"session,start_s,duration_s,gpus\n8,0,1,1\n9,5,1,1\n",
          2,
          2,
          0,
-         {5 * SECOND, SECOND, {1, 1000, 0, 0}, 1, SCHED_NONE, 1, 0, 0}},
+         {5 * SECOND, SECOND, {1, 1000, 0, 0}, 1, SCHED_NONE, 1, 0, 0, 0, 0}},
         {"name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec,qos,pod_phase,creation_time,"
          "deletion_time,"
          "scheduled_time\na,6000,10,0,0,,LS,Running,0,90,30\nb,1,1,1,460,V100,BE,Pending,5,9,\n",
          1,
          1,
          1,
-         {0, MINUTE, {0, 0, 6, 10}, 0, SCHED_NONE, 0, 0, 0}},
+         {0, MINUTE, {0, 0, 6, 10}, 0, SCHED_NONE, 0, 0, 0, 0, 0}},
     };
     (void)state;
     for (size_t i = 0; i < COUNTOF(all); i++) {
@@ -183,7 +183,7 @@ static struct sim_result run(const struct trace *t, const char *policy, uint32_t
     struct sim_conf conf = {.costs = costs, .nodes = nodes, .nnodes = hosts, .sample_us = MINUTE};
     struct sim_result r;
     for (uint32_t i = 0; i < hosts; i++)
-        nodes[i] = (struct sched_size){4, 1000, 1000};
+        nodes[i] = (struct sched_size){4, 1000, 1 << 20};
     assert_int_equal(sched_choose(policy, &conf.sched, NULL), 0);
     sim_run(t, &conf, &r);
     return r;
@@ -197,7 +197,8 @@ static void test_by_hand(void **state)
                            "2,60,60,1\n"  /* waits until 1201 */
                            "1,100,60,4\n" /* is sent when the first has ended, at 1201 */
                            "3,110,10,9\n" /* never */);
-    struct sim_result r = run(&t, "replicated", 1, (struct sim_costs){.warm = SECOND});
+    struct sim_result r =
+        run(&t, "replicated", 1, (struct sim_costs){.warm = SECOND, .restore = SECOND});
     (void)state;
     assert_int_equal(r.refused, 1);
     assert_string_equal(r.refusal.msg, "no node can provide gpu=9; the largest has gpu=4");
@@ -248,7 +249,8 @@ static void test_fairness(void **state)
 /* What a long cell pays for giving way. */
 static void test_pause(void **state)
 {
-    struct trace t = parse("session,start_s,duration_s,gpus\n1,0,3600,4\n2,1800,60,4\n");
+    struct trace t =
+        parse("session,start_s,duration_s,gpus,preemption\n1,0,3600,4,checkpoint\n2,1800,60,4,\n");
     struct sim_result r =
         run(&t, "las", 1, (struct sim_costs){.pause = 2 * SECOND, .resume = 3 * SECOND});
     (void)state;

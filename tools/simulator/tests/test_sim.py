@@ -27,7 +27,7 @@ def cli():
 def test_what_it_finds(cli):
     rows = cli.json("sim", "--trace", TRACE, "--hosts", 6)
     assert [r["policy"] for r in rows] == ["reserve", "cull:30m", "batch-fcfs", "on-demand", "fair-share",
-                                           "replicated", "las", "oracle", "interactive"]
+                                           "replicated", "las", "oracle", "interactive", "guarantee"]
     found = {r["policy"]: r for r in rows}
     for r in rows:
         assert r["hosts"] == 6 and r["refused"] == 0 and r["events"] > 0 and r["wall_s"] >= 0
@@ -155,7 +155,7 @@ def test_unlike_hosts_and_what_fits_none(cli):
     (["--sweep", "gpus=1..2", "--trace", TRACE], "hosts=48..64"),
     (["--hosts", "4", "--trace", TRACE, "--policy", "cull:never"], "--policy: cull:never: expected a time"),
     (["--hosts", "4", "--trace", TRACE, "--policy", "magic"],
-     "there are reserve, cull, batch-fcfs, on-demand, fair-share, replicated, las, oracle, interactive"),
+     "there are reserve, cull, batch-fcfs, on-demand, fair-share, replicated, las, oracle, guarantee, interactive"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "cold=fast"], "cold=30s"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "fee=1s"], "warm, restore"),
     (["--hosts", "4", "--synthetic", "seminar"], "adobe-like, crunch, classroom"),
