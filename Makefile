@@ -4,7 +4,7 @@
 help:
 	@echo "make build        install what is missing, build build/reitosd, build/reitos, build/venv"
 	@echo "make run          build, start the daemon here and print its URL"
-	@echo "make demo         build, and show three notebooks that share one mock GPU"
+	@echo "make demo         build, and show four notebooks that share one mock GPU"
 	@echo "make les          also build the large-eddy solver, build/reitos-les"
 	@echo "make wheel        build a self-contained wheel in dist/"
 	@echo "make dist         build the wheel and a Debian package in dist/"

@@ -1,6 +1,6 @@
-"""`make demo`: three notebooks share one mock GPU that is too small for all of them.
+"""`make demo`: three notebooks and a long training share one mock GPU that is too small for all of them.
 
-The demo only runs cells, as three users would, and decides nothing about the GPU. Each line that it prints is a
+The demo only runs cells, as four users would, and decides nothing about the GPU. Each line that it prints is a
 notebook's output or a change in the server's reports. A cell that fails ends only its notebook. A signal stops
 the server and deletes the temporary folder.
 """
@@ -36,9 +36,10 @@ class User(NamedTuple):
     pause_s: float  # between two cells
 
 
-# The two small ones fit side by side, and the large one needs the GPU for itself.
+# The two small ones fit beside the training, and the large one needs the GPU for itself.
+TRAINING = User("mock-train.ipynb", 16, 0, 0)
 USERS = (User("mock-small-1.ipynb", 16, 0, 7), User("mock-small-2.ipynb", 20, 1, 9),
-         User("mock-large.ipynb", 48, 2, 6))
+         User("mock-large.ipynb", 48, 2, 6), TRAINING)
 
 INTRODUCTION = """\
 # {notebook}
@@ -64,6 +65,24 @@ for _ in range(5):
     steps += 1
     time.sleep(1)"""
 
+LONG_SETUP = """\
+import os
+import time
+import mock_gpu
+
+model = mock_gpu.Model(mock_gpu.random_values(seed={seed}, mib={mib}))
+steps = 0"""
+
+LONG_TRAIN = """\
+while True:
+    model.on_gpu().write(model.on_gpu().read() + 1)
+    steps += 1
+    time.sleep(0.5)
+    if steps % 10 == 0:
+        if (model.on_gpu().read() != mock_gpu.random_values(seed={seed}, mib={mib}) + steps).any():
+            raise ValueError("values on the GPU are wrong")
+        print(f"Step {{steps}} in process {{os.getpid()}}: all values are correct.")"""
+
 
 def report(notebook: str, text: str) -> None:
     print(f"{time.strftime('%H:%M:%S')}  {notebook:<18}  {text}", flush=True)
@@ -72,6 +91,8 @@ def report(notebook: str, text: str) -> None:
 def code_of(user: User) -> dict[str, str]:
     """By cell ID."""
     values = {"seed": USERS.index(user), "mib": user.mib}
+    if user == TRAINING:
+        return {"setup": LONG_SETUP.format(**values), "train": LONG_TRAIN.format(**values)}
     return {"setup": SETUP.format(**values), "train": TRAIN.format(**values)}
 
 
@@ -85,7 +106,7 @@ def write_notebook(root: Path, user: User) -> None:
 
 async def run_cell(server: Server, user: User, kernel: str, cell_id: str) -> None:
     async for line in server.run_cell(kernel, cell_id, code_of(user)[cell_id]):
-        report(user.notebook, f"prints: {line}")
+        report(user.notebook, line)
 
 
 async def keep_training(server: Server, user: User, kernel: str) -> None:
@@ -136,7 +157,8 @@ async def run_demo(home: Path) -> None:
     async with run_server(BUILD / "reitosd", home, root, driver) as server:
         sizes = " + ".join(str(user.mib + CONTEXT_MIB) for user in USERS)
         print("REITOS demo on a MOCK GPU: the scheduler is real, and NVIDIA's driver is simulated.\n"
-              f"Three notebooks need {sizes} MiB, and the GPU has {GPU_MIB + RESERVED_MIB} MiB. "
+              f"Four notebooks need {sizes} MiB, and the GPU has {GPU_MIB + RESERVED_MIB} MiB.\n"
+              f"The driver cannot swap {TRAINING.notebook} out, so it saves, steps aside and continues.\n"
               f"Watch them share it:\n\n    {server.url}reitos?token={server.token}\n\n"
               f"Ctrl-C stops the demo and deletes {home}\n", flush=True)
         kernels = {await server.start_kernel(user.notebook): user for user in USERS}

@@ -6,6 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 MOCK_NAME = b"NVIDIA Double"
+CU_MEM_ATTACH_GLOBAL = 1
 
 
 def call(name: str, *arguments: object) -> None:
@@ -46,3 +47,24 @@ class Array:
         values = np.empty(self.size, np.uint32)
         call("cuMemcpyDtoH_v2", values.ctypes, ctypes.c_uint64(self.address), ctypes.c_size_t(values.nbytes))
         return values
+
+
+class Model:
+    """Weights that can be saved, as tensors can. Restored ones return to the GPU at their first use.
+
+    Like a paged optimizer, it also has managed memory, which keeps the driver from checkpointing the process.
+    """
+
+    def __init__(self, values: NDArray[np.uint32]) -> None:
+        self._weights: Array | NDArray[np.uint32] = values
+
+    def on_gpu(self) -> Array:
+        if not isinstance(self._weights, Array):
+            self._weights = Array(self._weights)
+            address = ctypes.c_uint64()
+            call("cuMemAllocManaged", ctypes.byref(address), ctypes.c_size_t(4096), CU_MEM_ATTACH_GLOBAL)
+        return self._weights
+
+    def __reduce__(self) -> tuple[type, tuple[NDArray[np.uint32]]]:
+        values = self._weights.read() if isinstance(self._weights, Array) else self._weights
+        return Model, (values,)

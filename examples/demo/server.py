@@ -24,6 +24,9 @@ STOP_S = 60
 REQUEST_S = 120
 CELL_S = 600
 INHERITED = ("PATH", "LANG", "LC_ALL", "TZ")
+# With the defaults, a training would first step aside after a minute, and then rarely.
+SHORT_TURNS = ("--autosave-interval", "2", "--lend-preempt", "10", "--lend-max-loss", "100")
+STEPPING_ASIDE = ("cell-stepped-aside", "cell-returned")  # codes of notices
 
 
 class DemoError(Exception):
@@ -47,13 +50,13 @@ class Server:
         return str((await self.call("api/sessions", body))["kernel"]["id"])
 
     async def run_cell(self, kernel: str, cell_id: str, code: str) -> AsyncIterator[str]:
-        """Yields the lines that the cell prints, and raises DemoError if it fails."""
+        """Yields what the cell prints, and its notices about stepping aside. Raises DemoError if it fails."""
         request_id = uuid.uuid4().hex
         url = f"{self.url.replace('http', 'ws', 1)}api/kernels/{kernel}/channels?session_id={request_id}"
         header = {"msg_id": request_id, "session": request_id, "msg_type": "execute_request", "version": "5.3"}
         request = {"header": header, "channel": "shell", "parent_header": {}, "metadata": {"cellId": cell_id},
                    "content": {"code": code, "silent": False}}
-        unfinished_line = ""
+        unfinished_line = last_notice = ""
         with contextlib.closing(await websocket_connect(self._request(url))) as socket:
             await socket.write_message(json.dumps(request))
             while text := await asyncio.wait_for(socket.read_message(), CELL_S):
@@ -68,7 +71,11 @@ class Server:
                 if kind == "stream":
                     *lines, unfinished_line = (unfinished_line + content["text"]).split("\n")
                     for line in lines:
-                        yield line
+                        yield f"prints: {line}"
+                notice = content.get("metadata", {}).get("reitos", {}).get("code")
+                if notice in STEPPING_ASIDE and notice != last_notice:
+                    last_notice = notice
+                    yield f"shows: {content['data']['text/plain']}"
         raise DemoError("its kernel has stopped")
 
 
@@ -81,7 +88,8 @@ async def run_server(program: Path, home: Path, root: Path, driver: dict[str, st
     if libraries := os.environ.get("LD_LIBRARY_PATH"):  # Python may need them; the mock stays first
         environment["LD_LIBRARY_PATH"] += f":{libraries}"
     options = ["--listen", "127.0.0.1:0", "--root", str(root), "--data", str(home / "data"), "--broker", "none",
-               "--mirror", "none", "--lend-gpus", "--preload", "numpy", "--spares", "0", "--grace", "1"]
+               "--mirror", "none", "--lend-gpus", "--preload", "numpy", "--spares", "0", "--grace", "1",
+               *SHORT_TURNS]
     with log_path.open("w") as log:
         process = await asyncio.create_subprocess_exec(
             program, *options, env=environment, cwd=root, start_new_session=True,

@@ -38,6 +38,13 @@ after(async () => {
   rmSync(user, { recursive: true });
 });
 
+test('the training steps aside and continues in a new process', async () => {
+  await demo.waitFor(/train.ipynb +shows: /);
+  await demo.waitFor(/Step \d+ in process (\d+):[^]*Step \d+ in process (?!\1:)\d+: all values are correct/);
+  const steps = [...demo.output().matchAll(/Step (\d+) in/g)].map(match => Number(match[1]));
+  assert.deepEqual(steps, steps.map((_, index) => 10 * (index + 1)));
+});
+
 test('the notebooks queue, are swapped out and get their values back', async () => {
   await Promise.all([
     findRow(page, 'Queue', '.ipynb').first().waitFor(),
