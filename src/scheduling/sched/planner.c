@@ -245,7 +245,7 @@ static struct plan plan_on_node(struct sched *s, int64_t now, const struct cell 
 {
     struct option options[SCHED_DEVICES];
     struct victims victims;
-    victims.count = 0;
+    victims.count = victims.cost = 0;
     uint64_t fixed = is_flexible(s, c) ? 0 : required_devices(s, c);
     uint32_t count = 0;
     for (uint64_t rest = planner_candidates(s, c, n); rest; rest &= rest - 1) {

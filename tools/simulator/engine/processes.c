@@ -58,7 +58,7 @@ static void drop_checkpoint(struct processes *all, struct process *p)
 static void leave_host(struct processes *all, int64_t now, const struct process *p)
 {
     struct host *h = &all->hosts[p->node];
-    assert(h->cells > 0);
+    assert(p->cell && h->cells > 0);
     h->cells--;
     h->idle_since = now;
     h->memory_used -= (int64_t)p->cell->need.memory << 20;

@@ -155,7 +155,7 @@ def test_unlike_hosts_and_what_fits_none(cli):
     (["--sweep", "gpus=1..2", "--trace", TRACE], "hosts=48..64"),
     (["--hosts", "4", "--trace", TRACE, "--policy", "cull:never"], "--policy: cull:never: expected a time"),
     (["--hosts", "4", "--trace", TRACE, "--policy", "magic"],
-     "there are reserve, cull, batch-fcfs, on-demand, fair-share, replicated, las, oracle, guarantee, interactive"),
+     "reserve, cull, batch-fcfs, on-demand, fair-share, replicated, las, oracle, guarantee, interactive"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "cold=fast"], "cold=30s"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "fee=1s"], "warm, restore"),
     (["--hosts", "4", "--synthetic", "seminar"], "adobe-like, crunch, classroom"),
