@@ -153,6 +153,10 @@ class CudaDouble:
         """The sorted pids that are resident on the GPU: they have a context and are not checkpointed."""
         return sorted(p.pid for p in self._live_processes() if p.used[gpu])
 
+    def clients(self):
+        """The GPUs on which each process that has called cuInit is resident, by pid."""
+        return {p.pid: [gpu for gpu, used in enumerate(p.used) if used] for p in self._live_processes()}
+
     def peak_processes(self, gpu=0):
         """The most processes that were ever resident at once."""
         return self._machine.peak_processes[gpu]

@@ -11,6 +11,7 @@ import resource
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
@@ -21,7 +22,9 @@ from servers import REPO, machine  # noqa: E402
 
 HOSTS = range(44, 65, 4)
 POLICIES = ["reserve", "cull:30m", "cull:60m", "batch-fcfs", "on-demand", "fair-share", "replicated", "las",
-            "interactive", "oracle"]
+            "interactive", "guarantee", "oracle"]
+# What preemption depends on: a policy, and the options that differ from the defaults.
+VARIANTS = ["interactive --savepoints off", "interactive", "las --savepoints off", "las", "guarantee"]
 DECIDING = ["on-demand", "fair-share", "las"]
 PLACEMENTS = ["pack", "spread", "fgd"]
 ROUNDS = 3
@@ -111,19 +114,38 @@ def table(result):
     return "\n".join([*lines, "", *placement_table(result)])
 
 
-def summary(result):
+def run_month(trace):
+    """Returns the results on 48 hosts, by policy and options. They do not depend on the machine."""
+    names = list(dict.fromkeys([*VARIANTS, *POLICIES]))
+    with ThreadPoolExecutor() as pool:
+        rows = pool.map(lambda name: sim("--trace", trace, "--hosts", 48, "--policy", *name.split())[0], names)
+        return dict(zip(names, rows, strict=True))
+
+
+def month_summary(month):
     """The figures for the manual: one cluster size instead of the grids."""
-    lines = ["| Policy | Short cells that start within 1 s | Slowdown of long cells "
+    lines = ["| Policy | Short cells that start within 1 s | p99 wait | Slowdown of long cells "
              "| GPU-hours allocated per GPU-hour used | State losses | Fairness (Jain's index) "
-             "| Mean wait of the lighter; heavier half of users |", "|---" * 7 + "|"]
-    lines += [f"| `{r['policy']}` | {r['started_1s_short']:.2%} | {r['stretch_long']:.2%} "
+             "| Mean wait of the lighter; heavier half of users |", "|---" * 8 + "|"]
+    lines += [f"| `{r['policy']}` | {r['started_1s_short']:.2%} | {r['delay_s']['p99']:.1f} s "
+              f"| {r['stretch_long']:.2%} "
               f"| {r['gpu_hours_held'] / r['gpu_hours_used']:.2f} | {r['state_losses']} "
               f"| {r['users']['jain']:.2f} "
               f"| {r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s |"
-              for r in result["month"] if r["hosts"] == 48]
+              for r in map(month.get, POLICIES)]
+    lines += ["", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)", "",
+              "| Policy and options | Mean wait | p95 | p99 | Slowdown of long cells | Preemptions "
+              "| Through savepoints |", "|---" * 7 + "|"]
+    for name in VARIANTS:
+        r = month[name]
+        waits = " | ".join(f"{r['delay_s'][key]:.1f} s" for key in ("mean", "p95", "p99"))
+        lines.append(f"| `{name}` | {waits} | {r['stretch_long']:.2%} | {r['pauses']} | {r['suspensions']} |")
+    return "\n".join(lines)
+
+
+def speed_summary(result):
     decisions = ", ".join(f"{r['decision_us']['p99']} µs under `{r['policy']}`" for r in result["decisions"])
-    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)",
-                      "", f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
+    return "\n".join([f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
 
 
 def placement_table(result):
@@ -138,15 +160,22 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--trace", type=Path, default=TRACES / "idlt_adobe_june_15s.csv")
     parser.add_argument("--no-docs", action="store_true")
+    parser.add_argument("--month-only", action="store_true", help="only the tables for 48 hosts")
     args, _ = parser.parse_known_args()
     if not args.trace.exists():
         sys.exit(f"bench: there is no trace {args.trace}; docs/guides/simulator.md says where it comes from")
+    month = run_month(args.trace)
+    print(month_summary(month), end="\n\n")
+    if not args.no_docs:
+        write_block("sim", month_summary(month))
+    if args.month_only:
+        return
     policies = [word for p in POLICIES for word in ("--policy", p)]
     result = {"machine": machine()}
     sweep = f"hosts={HOSTS[0]}..{HOSTS[-1]}:{HOSTS.step}"
     result["month"] = sim("--trace", args.trace, "--sweep", sweep, *policies)
-    result["slowest"] = max((median_run("--trace", args.trace, "--hosts", 48, "--policy", p) for p in POLICIES),
-                            key=lambda r: r["cpu_s"])
+    slowest = max(POLICIES, key=lambda policy: month[policy]["wall_s"])
+    result["slowest"] = median_run("--trace", args.trace, "--hosts", 48, "--policy", slowest)
     result["many"] = median_run("--synthetic", "adobe-like:4500", "--hosts", 640, "--policy", "las")
     result["decisions"] = [timed("--synthetic", "adobe-like:10000", "--hosts", 1000, "--policy", p)
                            for p in DECIDING]
@@ -155,7 +184,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        write_block("sim", summary(result))
+        write_block("sim_speed", speed_summary(result))
 
 
 if __name__ == "__main__":
