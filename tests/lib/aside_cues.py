@@ -1,18 +1,18 @@
 """Imported by a training that steps aside: its GPU state, and a cue at each step of a preemption.
 
 A test creates the file `hold-STEP`, `fail-STEP` or `crash-STEP` in the folder REITOS_TEST_CUES. A process that
-is held creates `at-STEP`.
+is held creates `at-STEP`. With the file `trusting`, a savepoint counts as checked without the cost of a rehearsal.
 """
 
 import ctypes
+import math
 import os
+import socket
 import time
 
 from reitos.autosave import service
 from reitos.state.common import departure, native_files
 from reitos.state.common.timers import timers
-
-timers.set(rehearsal_after_s=0.1)
 
 
 def _path(name):
@@ -40,12 +40,17 @@ def reach(step):
     return []
 
 
+timers.set(rehearsal_after_s=math.inf if is_set("trusting") else 0.1, overdue_min_s=math.inf)
 departure.steps.append(lambda: reach("departing"))
 
 
 def report():
     """Signals `offers`, or the code of the running cell's obstacle."""
-    obstacle = service._active.preemption.find_obstacle()
+    cell = service._active
+    if is_set("trusting") and cell.execution.where:
+        cell.protection.rehearsals.has_unchecked_classes = lambda: False
+        cell.protection.on_continued()
+    obstacle = cell.preemption.find_obstacle()
     signal("offers" if obstacle is None else getattr(obstacle, "code", "other"))
 
 
@@ -55,22 +60,24 @@ class Counter:
     def __init__(self, mib, value=0):
         self.mib = mib
         self.value = value
-        self.address = None
+        self._address = None
         if mib and not native_files.is_trial:
             import cu
-            self.address = cu.put(b"%08d" % value, mib)
+            self._address = cu.put(b"%08d" % value, mib)
 
     def step(self):
-        if self.address:
+        if self._address:
             import cu
-            assert int(cu.get(self.address, 8)) == self.value
-            cu.call("cuMemcpyHtoD_v2", ctypes.c_uint64(self.address), b"%08d" % (self.value + 1),
+            assert int(cu.get(self._address, 8)) == self.value
+            cu.call("cuMemcpyHtoD_v2", ctypes.c_uint64(self._address), b"%08d" % (self.value + 1),
                     ctypes.c_size_t(8))
         self.value += 1
         return self.value
 
     def __reduce__(self):
         if service._active and service._active.preemption.is_requested:
+            if is_set("fail-saving"):  # after an error, the object would be saved by its attributes
+                return _restore_counter, (self.mib, socket.socket())
             reach("saving")
         return _restore_counter, (self.mib, self.value)
 

@@ -58,7 +58,7 @@ class AsideLab:
     def describe(self):
         """Returns the logs of the shim and of its kernels."""
         data = Path(self.lab.daemon.data)
-        return "".join(path.read_text() for path in [*data.rglob("shim.log"), *data.rglob("stderr.log")])
+        return "".join(path.read_text() for path in [data / "run/shim.log", *data.glob("kernels/*/stderr.log")])
 
     def wait_for(self, name):
         wait_until((self.cues / name).exists, name, details=self.describe)
@@ -68,13 +68,21 @@ class AsideLab:
         shutil.rmtree(self.cues / name, ignore_errors=True)
         self.wait_for(name)
 
-    def train(self, *setup, until="offers"):
-        """Starts the training in a new notebook."""
+    def reset(self):
+        """Stops the training, and removes all cues."""
         if self.trainer:
             self.trainer.server.api("DELETE", f"api/kernels/{self.trainer.kid}")
+        self.trainer = None
         shutil.rmtree(self.cues)
         self.cues.mkdir()
-        self.trainer = self.lab.notebook(f"import aside_cues\ncounter = aside_cues.Counter({self.mib})", *setup)
+
+    def train(self, *setup, until="offers", rehearses=False):
+        """Starts the training in a new notebook."""
+        self.reset()
+        if not rehearses:
+            self.set("trusting")
+        first = f"{self.request}import aside_cues\ncounter = aside_cues.Counter({self.mib})"
+        self.trainer = self.lab.notebook(first, *setup)
         self.cell = self.trainer.c.execute_async(self.request + LOOP)
         self.wait_for(until)
 
@@ -103,6 +111,11 @@ class AsideLab:
         request = self.ask()
         self.wait_for(f"at-{step}")
         return request
+
+    def give_up(self, request):
+        """Interrupts the student's cell."""
+        self.student.server.api("POST", f"api/kernels/{self.student.kid}/interrupt", expect=204)
+        assert self.student.collect(request).status != "ok"
 
     def interrupt(self):
         self.trainer.server.api("POST", f"api/kernels/{self.trainer.kid}/interrupt", expect=204)

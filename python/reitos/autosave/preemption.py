@@ -123,13 +123,17 @@ class Preemption:
             restart_s = max(RESTART_MIN_S, self._cell.protection.rehearsals.load_s)
         return Offer(self._save_s, restart_s)
 
+    def announce(self) -> Offer | None:
+        """Returns offer() for the scheduler. `changed` follows when that answer is out of date."""
+        offer = self._announced = self.offer()
+        return offer
+
     def review(self) -> None:
         """Emits `changed` if the offer has. For the timer's thread."""
         if self._cell.is_engaged:
             return
-        offer = self.offer()
-        if offer != self._announced:
-            self._announced = offer
+        before = self._announced
+        if self.announce() != before:
             self.changed.emit()
 
     def on_due(self) -> None:

@@ -126,7 +126,7 @@ class StatusFile:
                 self._outcome["id"] += "-loaded"
 
     def forget_recovery(self) -> None:
-        """Drops the outcome of the restore, because a cell that has stepped aside replaces that state."""
+        """Drops the outcome of the restore, which would report a cell that has stepped aside as lost."""
         self._outcome = None
 
     def dismiss_unfinished(self) -> None:

@@ -75,10 +75,11 @@ class SteppingAside:
             self._autosave.savepoints.files.may_have_run_on = True
         self._request_id = str(request["header"].get("msg_id", ""))
         self._ticket = read_preemption_ticket(request.get("metadata") or {})
+        if self._status_file.expects_return:
+            self._status_file.forget_recovery()
         if not self._ticket:
             self._status_file.expects_return = False
             return
-        self._status_file.forget_recovery()
         self._autosave.savepoints.files.may_have_run_on = False
         self._reuse_count(self._ticket["count"])
         try:
@@ -142,7 +143,7 @@ class SteppingAside:
         self._host.timer.call_later(POLL_S, self._await_entry, cell, request_id, remaining_s)
 
     def _report_offer(self, cell: RunningCell, request_id: str, **events: bool) -> None:
-        offer = cell.preemption.offer()
+        offer = cell.preemption.announce()
         obstacle = cell.preemption.find_obstacle()
         self._report(request_id, offer=offer._asdict() if offer else None, obstacle=obstacle, **events)
 

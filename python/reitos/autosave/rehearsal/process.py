@@ -59,6 +59,7 @@ class Rehearsal:
         self._version = version
         self.cost = "its cost is unknown"
         self.cpu_s = 0.0
+        self.classes: list[str] = []  # of the objects that it has loaded
         self.was_cut_short = True  # another attempt may get further
 
     def _is_running(self) -> bool:
@@ -79,6 +80,7 @@ class Rehearsal:
             return Verdict(UNCHECKED, message("check-died"), self._where, self._version)
         self.cost = f"{result['cpu_s']:.2f} CPU-seconds, {result['bytes'] >> 20} MiB"
         self.cpu_s = result["cpu_s"]
+        self.classes = result.get("classes", [])
         self.was_cut_short = result["was_cut_short"]
         return Verdict(result["state"], from_record(result["why"]), self._where, self._version)
 

@@ -40,9 +40,10 @@ UNINTERRUPTIBLE = "reitos.state.daemon.", "reitos.state.saving.", "reitos.state.
 TRUSTED_PACKAGES = {"reitos", "numpy", "torch", *sys.stdlib_module_names}
 
 
-def _package_of(kind: str) -> str:
-    """Returns the top-level package of an entry of Findings.kinds, which reads "('module', 'name')"."""
-    return kind.removeprefix("('").partition("'")[0].partition(".")[0]
+def _is_doubtful(kind: str) -> bool:
+    """Returns whether an entry of Findings.kinds, which reads "('module', 'name')", is of another package."""
+    module = kind.removeprefix("('").partition("'")[0]
+    return module.partition(".")[0] not in TRUSTED_PACKAGES
 
 
 def _may_interrupt_main_thread() -> bool:
@@ -75,7 +76,7 @@ class Rehearsals:
         self._seen: set[str] = set()  # those of all savepoints, each of which writes only what has changed
         self._covered = 0  # how many had been seen at the last rehearsal
         self._in_trial: frozenset[str] = frozenset()  # and which
-        self._checked: frozenset[str] = frozenset()  # those of the last rehearsal that has passed
+        self._checked: frozenset[str] = frozenset()  # the doubtful ones that rehearsals have loaded
         self.inherited: list[str] = []  # the same, of the process that took the loaded savepoint
         self.load_s = 0.0  # the CPU time of the last rehearsal
         self._tried: set[frozenset[str]] = set()
@@ -102,7 +103,7 @@ class Rehearsals:
 
     def has_unchecked_classes(self) -> bool:
         """Returns whether a savepoint has a doubtful class that no rehearsal has loaded. For any thread."""
-        return any(_package_of(kind) not in TRUSTED_PACKAGES for kind in self._seen - self._checked)
+        return any(map(_is_doubtful, self._seen - self._checked))
 
     def trust_inherited(self) -> None:
         """Spares a run that has only stepped aside another rehearsal, until it saves a doubtful class."""
@@ -139,7 +140,7 @@ class Rehearsals:
         self._cell.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
         self._has_passed = outcome.state == CHECKED
         if self._has_passed:
-            self._checked |= self._in_trial
+            self._checked |= frozenset(filter(_is_doubtful, [*self._in_trial, *running.classes]))
             self.load_s = running.cpu_s
         self._not_before = time.monotonic() + timers.rehearsal_after_s * 2 ** self._count
         self._count += 1

@@ -1,0 +1,209 @@
+"""A cell that the driver cannot checkpoint gives way through its savepoint. GPUs are the test doubles."""
+
+import functools
+import json
+import re
+from pathlib import Path
+
+import pytest
+from aside_lab import ALL_CORES, CORE_OPTIONS, LOOP, STEPS, AsideLab, codes_of, lines_up_to
+from cli import code
+from gpu_lab import GpuLab
+from waiting import DEADLINE, wait_until
+
+extended = pytest.mark.extended
+TENSOR_COUNTER = """import torch
+class TensorCounter:
+    value = 0
+    def step(self):
+        assert self.weights.is_cuda and self.weights[:1].cpu().item() == self.value
+        self.value += 1
+        self.weights[:1].copy_(torch.tensor([self.value]))
+        return self.value
+counter = TensorCounter()
+counter.weights = torch.zeros(9 << 20, dtype=torch.int64).cuda()"""
+UNLOADABLE = """class Fragile:
+    def __getstate__(self): return {'pid': os.getpid()}
+    def __setstate__(self, state): assert state['pid'] == os.getpid()
+other = Fragile()"""
+
+
+@pytest.fixture(scope="module")
+def shared_lab(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("aside")
+    aside = AsideLab(functools.partial(GpuLab, folder), folder)
+    yield aside
+    aside.lab.close()
+
+
+@pytest.fixture
+def aside(shared_lab):
+    yield shared_lab
+    shared_lab.reset()
+
+
+@pytest.mark.parametrize("options", [
+    pytest.param({}, id="implicit"),
+    pytest.param({"request": ALL_CORES, "mib": 0, **CORE_OPTIONS}, id="cores"),
+    pytest.param({"request": "%%reitos gpu=1\n"}, id="explicit", marks=extended),
+    pytest.param({"request": "%%reitos gpu=2\n", "gpus": 2}, id="two-gpus", marks=extended)])
+def test_a_cell_goes_on_as_if_undisturbed(gpu_lab, tmp_path, options):
+    aside = AsideLab(gpu_lab, tmp_path, **options)
+    aside.train("other = {'same': counter}\nclass Unrelated: pass\nunrelated = Unrelated()", rehearses=not options)
+    trainer = aside.trainer
+    trainer.c.execute_async("queued = counter.value")
+    aside.preempt()
+    aside.preempt()
+    result = aside.finish()
+    assert codes_of(result) == ["cell-stepped-aside"], trainer.shown(result)
+    assert codes_of(result, "update_display_data")[-1] == "cell-returned"
+    assert not result.of("clear_output")
+    assert aside.describe().count("is asked to step aside") == 2
+    assert result.reply["execution_count"] == 4
+    check = "print(other['same'] is counter, queued == counter.value, 'finally' in In[4], In[5][:6])"
+    assert trainer.text(check) == "True True True queued"
+    aside.wait_until_released()
+
+
+def test_an_interrupt_waits_for_the_trained_variables(aside):
+    aside.train()
+    trainer = aside.trainer
+    request = aside.hold_at("loading")
+    status = trainer.server.api("GET", f"reitos/api/kernels/{trainer.kid}/status").json()
+    assert status["state"] == "busy"
+    assert not status["report"]["recovery"] and "unfinished" not in status["report"]
+    aside.interrupt()
+    aside.clear("hold-loading")
+    aside.serve(request)
+    result = trainer.collect(aside.cell)
+    assert result.reply["ename"] == "KeyboardInterrupt"
+    assert result.text.count("finally") == 1
+    assert int(trainer.text("print(counter.value)")) >= int(re.findall(r"\d+", result.text)[-1])
+
+
+@extended
+@pytest.mark.parametrize("step", STEPS)
+def test_the_user_can_stop_the_cell_at_each_step(aside, step):
+    for action in "interrupt", "restart", "shutdown":
+        aside.train()
+        trainer = aside.trainer
+        queued = trainer.c.execute_async("aside_cues.signal('ran')")
+        request = aside.hold_at(step)
+        if action == "interrupt":
+            aside.interrupt()
+            aside.interrupt()
+        elif action == "restart":
+            trainer.server.api("POST", f"api/kernels/{trainer.kid}/restart", expect=200)
+        else:
+            trainer.server.stop_kernel(trainer.kid)
+        aside.clear(f"hold-{step}")
+        aside.serve(request)
+        if action == "interrupt":
+            assert trainer.collect(queued).status == "aborted"
+            aside.set("enough")
+            trainer.run("%reitos continue")
+            aside.check_log()
+        elif action == "restart":
+            assert trainer.text("print('counter' in globals())") == "False"
+        aside.wait_until_released()
+        assert not (aside.cues / "ran").exists()
+
+
+@pytest.mark.parametrize("setup, reason", [
+    pytest.param("import subprocess; _ = subprocess.Popen(['sleep', '999']).pid", "stay-for-losses", id="child"),
+    pytest.param("%reitos keep", "stay-turned-off", id="keep", marks=extended),
+    pytest.param("%env REITOS_STEP_ASIDE=off", "stay-turned-off", id="variable", marks=extended),
+    pytest.param("other = [1]\n%reitos exclude other", "stay-for-losses", id="excluded", marks=extended),
+    pytest.param("import socket; other = socket.socket()", "stay-for-losses", id="unsaved", marks=extended),
+    pytest.param(UNLOADABLE, "stay-for-variable", id="unloadable", marks=extended)])
+def test_a_cell_that_would_lose_something_stays(aside, setup, reason):
+    aside.train(setup, until="offers" if reason == "stay-for-losses" else reason, rehearses=setup == UNLOADABLE)
+    request = aside.ask()
+    aside.wait_again_for(reason)
+    aside.give_up(request)
+    assert "cell-stepped-aside" not in codes_of(aside.finish())
+
+
+@extended
+@pytest.mark.parametrize("cue", ["fail-saving", "fail-departing", "hold-saving"])
+def test_a_failed_or_late_savepoint_leaves_the_cell_running(aside, cue):
+    aside.train()
+    refusals = aside.describe().count("not step aside")
+    aside.set(cue)
+    request = aside.ask()
+    wait_until(lambda: aside.describe().count("not step aside") > refusals, "the refusal")
+    aside.give_up(request)
+    aside.clear(cue)
+    assert "cell-stepped-aside" not in codes_of(aside.finish())
+
+
+@pytest.mark.parametrize("cue", ["fail-loading", pytest.param("crash-loading", marks=extended)])
+def test_a_cell_that_fails_to_continue_keeps_its_savepoint(aside, cue):
+    aside.train()
+    aside.set(cue)
+    aside.serve(aside.ask())
+    failed = aside.trainer.collect(aside.cell)
+    assert failed.status == "error"
+    aside.wait_for("notified-failed")
+    aside.clear(cue)
+    aside.continue_by_hand(until="stay-after-failure")
+    aside.set("enough")
+    assert aside.trainer.collect(aside.cell).status == "ok"
+    aside.check_log()
+
+
+@extended
+def test_edits_during_the_wait_do_not_apply(aside):
+    root = Path(aside.lab.daemon.root)
+    (root / "own.py").write_text("RATE = 1\ndef rate(): return RATE\n")
+    (root / "settings.json").write_text("1")
+    aside.train("import json, own; setting = json.load(open('settings.json'))")
+    request = aside.hold_at("departing")
+    (root / "own.py").write_text("RATE = 22\ndef rate(): return -RATE\n")
+    (root / "settings.json").write_text("22")
+    aside.clear("hold-departing")
+    aside.serve(request)
+    aside.finish()
+    assert aside.trainer.text("print(own.rate(), setting)") == "1 1"
+
+
+@extended
+@pytest.mark.parametrize("options", [[], ["--resume"]])
+def test_a_batch_notebook_steps_aside(aside, tmp_path, options):
+    aside.set("trusting")
+    path = tmp_path / "batch.ipynb"
+    sources = ["import aside_cues, time; counter = aside_cues.Counter(40)", LOOP, "print(counter.value)"]
+    path.write_text(json.dumps({"cells": list(map(code, sources)), "metadata": {}, "nbformat": 4,
+                                "nbformat_minor": 4}))
+    with aside.lab.start("run", *options, path, path, cwd=tmp_path) as run:
+        try:
+            aside.wait_for("offers")
+            aside.serve(aside.ask())
+            aside.wait_again_for("offers")
+        finally:
+            aside.set("enough")
+        printed = run.communicate(timeout=DEADLINE)
+    assert run.returncode == 0, printed
+    cells = json.loads(path.read_text())["cells"]
+    texts = ["".join("".join(output.get("text", "")) for output in cell["outputs"]) for cell in cells]
+    assert texts[1] == lines_up_to(int(texts[2])) + "finally\n"
+    assert [cell["execution_count"] for cell in cells] == [1, 2, 3]
+    print(printed, cells[1]["outputs"])
+
+
+@extended
+@pytest.mark.parametrize("brokered", [False], ids=["local"])
+def test_a_model_that_fits_only_once_returns_to_its_gpu(gpu_lab, tmp_path):
+    """The model exists before the cell and in its savepoint, and both load while the student has the GPU."""
+    aside = AsideLab(gpu_lab, tmp_path, torch=True)
+    aside.train("cu.free(counter._address); counter = None", TENSOR_COUNTER)
+    pid = aside.trainer.model()["pid"]
+    request = aside.hold_at("queued")
+    wait_until(lambda: "waits" in aside.lab.states(), "the training to queue", details=aside.describe)
+    aside.clear("hold-queued")
+    aside.serve(request)
+    aside.wait_again_for("offers")
+    assert aside.trainer.model()["pid"] != pid
+    aside.preempt()
+    result = aside.finish()
+    assert codes_of(result) == ["cell-stepped-aside"], aside.trainer.shown(result)
