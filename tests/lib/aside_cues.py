@@ -1,7 +1,7 @@
 """Imported by a training that steps aside: its GPU state, and a cue at each step of a preemption.
 
 A test creates the file `hold-STEP`, `fail-STEP` or `crash-STEP` in the folder REITOS_TEST_CUES. A process that
-is held creates `at-STEP`. With the file `trusting`, a savepoint counts as checked without the cost of a rehearsal.
+is held creates `at-STEP`. With the file `trusting`, a savepoint counts as checked without a rehearsal.
 """
 
 import ctypes

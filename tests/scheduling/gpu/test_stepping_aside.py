@@ -22,8 +22,8 @@ class TensorCounter:
         return self.value
 counter = TensorCounter()
 counter.weights = torch.zeros(9 << 20, dtype=torch.int64).cuda()"""
-UNLOADABLE = """class Fragile:
-    def __getstate__(self): return {'pid': os.getpid()}
+UNLOADABLE = """class Fragile(dict):
+    def __reduce__(self): return Fragile, (), {'pid': os.getpid()}
     def __setstate__(self, state): assert state['pid'] == os.getpid()
 other = Fragile()"""
 
@@ -49,7 +49,8 @@ def aside(shared_lab):
     pytest.param({"request": "%%reitos gpu=2\n", "gpus": 2}, id="two-gpus", marks=extended)])
 def test_a_cell_goes_on_as_if_undisturbed(gpu_lab, tmp_path, options):
     aside = AsideLab(gpu_lab, tmp_path, **options)
-    aside.train("other = {'same': counter}\nclass Unrelated: pass\nunrelated = Unrelated()", rehearses=not options)
+    aside.train("other = {'same': counter}\nclass Unrelated: pass\nunrelated = Unrelated()",
+                rehearses=not options)
     trainer = aside.trainer
     trainer.c.execute_async("queued = counter.value")
     aside.preempt()
@@ -110,7 +111,7 @@ def test_the_user_can_stop_the_cell_at_each_step(aside, step):
 
 
 @pytest.mark.parametrize("setup, reason", [
-    pytest.param("import subprocess; _ = subprocess.Popen(['sleep', '999']).pid", "stay-for-losses", id="child"),
+    pytest.param("import subprocess; _ = subprocess.Popen(['sleep', '1h']).pid", "stay-for-losses", id="child"),
     pytest.param("%reitos keep", "stay-turned-off", id="keep", marks=extended),
     pytest.param("%env REITOS_STEP_ASIDE=off", "stay-turned-off", id="variable", marks=extended),
     pytest.param("other = [1]\n%reitos exclude other", "stay-for-losses", id="excluded", marks=extended),
@@ -153,6 +154,19 @@ def test_a_cell_that_fails_to_continue_keeps_its_savepoint(aside, cue):
 
 
 @extended
+def test_a_display_is_updated_and_not_shown_again(aside):
+    aside.train()
+    aside.finish()
+    aside.clear("enough")
+    aside.cell = aside.trainer.c.execute_async(
+        "shown = display(0, display_id=True)\n" + LOOP.replace("time.sleep", "shown.update(1); time.sleep"))
+    aside.wait_again_for("offers")
+    aside.preempt()
+    aside.set("enough")
+    assert codes_of(aside.trainer.collect(aside.cell)) == [None, "cell-stepped-aside"]
+
+
+@extended
 def test_edits_during_the_wait_do_not_apply(aside):
     root = Path(aside.lab.daemon.root)
     (root / "own.py").write_text("RATE = 1\ndef rate(): return RATE\n")
@@ -188,7 +202,6 @@ def test_a_batch_notebook_steps_aside(aside, tmp_path, options):
     texts = ["".join("".join(output.get("text", "")) for output in cell["outputs"]) for cell in cells]
     assert texts[1] == lines_up_to(int(texts[2])) + "finally\n"
     assert [cell["execution_count"] for cell in cells] == [1, 2, 3]
-    print(printed, cells[1]["outputs"])
 
 
 @extended
