@@ -86,3 +86,13 @@ def _restore_counter(mib, value):
     if not native_files.is_trial:
         reach("loading" if value else "restoring")
     return Counter(mib, value)
+
+
+class Fragile(dict):
+    """Loads only in the process that has saved it."""
+
+    def __reduce__(self):
+        return Fragile, (), {"pid": os.getpid()}
+
+    def __setstate__(self, state):
+        assert state["pid"] == os.getpid()

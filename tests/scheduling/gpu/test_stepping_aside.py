@@ -22,10 +22,7 @@ class TensorCounter:
         return self.value
 counter = TensorCounter()
 counter.weights = torch.zeros(9 << 20, dtype=torch.int64).cuda()"""
-UNLOADABLE = """class Fragile(dict):
-    def __reduce__(self): return Fragile, (), {'pid': os.getpid()}
-    def __setstate__(self, state): assert state['pid'] == os.getpid()
-other = Fragile()"""
+UNLOADABLE = "other = aside_cues.Fragile()"
 
 
 @pytest.fixture(scope="module")

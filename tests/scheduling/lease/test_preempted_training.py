@@ -11,8 +11,8 @@ from live_notebook import Notebook
 from waiting import scaled, wait_until
 
 PREEMPTIONS = 20
+ENV = {"REITOS_PROTECTION_CHECKS": "on", "OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
 SETUP = """import hashlib, itertools, os, random, time, torch
-torch.set_num_threads(1)
 torch.manual_seed(0)
 random.seed(0)
 data = torch.utils.data.TensorDataset(torch.randn(112, 16), torch.randint(4, [112]))
@@ -45,7 +45,7 @@ print(hashlib.sha256(repr([each.tolist() for each in model.state_dict().values()
 def test_twenty_preemptions_change_nothing(daemon_factory, tmp_path):
     chance = random.Random(1)
     daemon = daemon_factory(python=ML_PYTHON, preload="torch,torch._dynamo", spares=0, autosave_interval=2,
-                            lend_max_loss=100, env={"REITOS_PROTECTION_CHECKS": "on"}, **CORE_OPTIONS)
+                            lend_max_loss=100, env=ENV, **CORE_OPTIONS)
     trainer = Notebook(daemon, "preempted/a.ipynb")
     student = Notebook(daemon, "plain/a.ipynb")
     enough = tmp_path / "enough"
@@ -64,7 +64,8 @@ def test_twenty_preemptions_change_nothing(daemon_factory, tmp_path):
     assert result.status == "ok", result.reply
 
     student.run(SETUP)
-    expected = student.run(TRAIN.format(rest=0, condition=f"epoch == {trainer.text('print(last)')}"))
+    last = trainer.text("print(last)")
+    expected = student.run(TRAIN.format(rest=0, condition=f"epoch == {last}"), timeout=scaled(600))
     assert result.text == expected.text
     assert log.read_text() == Path(daemon.root, "plain/log.txt").read_text()
     assert codes_of(result) == ["cell-stepped-aside"], trainer.shown(result)
