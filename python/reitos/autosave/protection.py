@@ -26,6 +26,7 @@ from reitos.autosave import call_stack, verdict
 from reitos.autosave.obstacles import Inexact
 from reitos.autosave.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
+from reitos.resources import gate
 from reitos.state.common.timers import timers
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.saver import Saver
@@ -198,7 +199,7 @@ class Protection:
             return
         wait = call_stack.find_wait_for_children(frame)
         self._of_children = self._read_children(wait)
-        if self._children_save(wait) or _waits_for_user(frame):
+        if self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting():
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)

@@ -52,6 +52,11 @@ def released() -> bool:
     return gate is not None and bool(gate.reitos_gate_released())
 
 
+def is_waiting() -> bool:
+    """Returns whether a thread of this process waits in the queue for a GPU or for its memory."""
+    return bool(getattr(_library(), "reitos_gate_waiting", int)())
+
+
 def capture_queries() -> int:
     """How often, outside saves, the gate has answered for the driver that no graph is being captured."""
     return int(getattr(_library(), "reitos_gate_capture_queries", int)())

@@ -188,10 +188,25 @@ static int result_of(const struct gate_message *reply)
     return reply->op == GATE_NO_MEMORY ? CUDA_ERROR_OUT_OF_MEMORY : CUDA_ERROR_DEVICE_UNAVAILABLE;
 }
 
+static atomic_int waiting_pid; /* a child that is forked during a wait does not wait */
+
+static bool wait_in_queue(enum gate_op op, unsigned value, struct gate_message *reply)
+{
+    waiting_pid = getpid();
+    bool connected = returning_request(op, value, reply);
+    waiting_pid = 0;
+    return connected;
+}
+
+int reitos_gate_waiting(void)
+{
+    return waiting_pid == getpid();
+}
+
 static int request_lease(bool interruptible)
 {
     struct gate_message reply;
-    if (!returning_request(GATE_ACQUIRE, interruptible ? wait_flags() : 0, &reply))
+    if (!wait_in_queue(GATE_ACQUIRE, interruptible ? wait_flags() : 0, &reply))
         return continue_without_shim() ? 0 : CUDA_ERROR_DEVICE_UNAVAILABLE;
     note_reply(&reply);
     if (reply.op == GATE_GRANTED && !atomic_exchange(&has_context, true)) {
@@ -210,7 +225,7 @@ static int request_memory(uint64_t bytes, bool driver_failed)
     if (driver_failed)
         flags |= GATE_GROW_DRIVER_FAILED;
     client_page->demand = bytes;
-    if (!returning_request(GATE_GROW, flags, &reply))
+    if (!wait_in_queue(GATE_GROW, flags, &reply))
         return continue_without_shim() ? 0 : CUDA_ERROR_DEVICE_UNAVAILABLE;
     note_reply(&reply);
     return result_of(&reply);

@@ -52,6 +52,7 @@ GATE_EXPORT unsigned reitos_gate_capture_queries(void);
 GATE_EXPORT unsigned reitos_gate_fatal_error(void);
 GATE_EXPORT int reitos_gate_take_cancellation(void);
 GATE_EXPORT int reitos_gate_wanted(void);
+GATE_EXPORT int reitos_gate_waiting(void); /* a thread waits for a lease or for more memory */
 GATE_EXPORT int reitos_gate_yield_request(void);
 GATE_EXPORT int reitos_gate_host_memory_mapped(void);
 GATE_EXPORT void reitos_gate_set_save_pending(int pending);
