@@ -13,9 +13,11 @@ import weakref
 from typing import Any
 
 from reitos.adapters import Adapter
+from reitos.state.common import departure
 
 adapter = Adapter("rich", tested="15.0")
 adapter.needs("rich.progress", "_TrackThread")
+departure.thread_modules.append("rich.live")  # its thread, which Lightning extends, only redraws
 
 STOPPED = {"_started": False, "_nested": False, "_alt_screen": False, "_refresh_thread": None,
            "_restore_stdout": None, "_restore_stderr": None, "ipy_widget": None}

@@ -101,9 +101,11 @@ def _is_librarys(frames: list[types.FrameType]) -> bool:
     return any(module.partition(".")[0] not in sys.stdlib_module_names for module in modules)
 
 
-def _is_known(frames: list[types.FrameType]) -> bool:
+def _is_known(thread: threading.Thread, frames: list[types.FrameType]) -> bool:
+    """Returns whether an adapter vouches for the thread's function, or for one of its classes."""
     packages = tuple(f"{module}." for module in departure.thread_modules)
-    return any(f"{_module(frame)}.".startswith(packages) for frame in frames[-1:])
+    modules = [*map(_module, frames[-1:]), *(cls.__module__ for cls in type(thread).__mro__)]
+    return any(f"{module}.".startswith(packages) for module in modules)
 
 
 def _count(activity: ProcessActivity, restarted: set[threading.Thread | None]) -> Census:
@@ -119,7 +121,7 @@ def _count(activity: ProcessActivity, restarted: set[threading.Thread | None]) -
             continue
         frames = _stack(frame)
         is_librarys = _is_librarys(frames)
-        if thread in restarted or (is_librarys and _is_known(frames)):
+        if thread in restarted or (is_librarys and _is_known(thread, frames)):
             continue
         if frames and _module(frames[-1]) in PLUMBING and _is_idle(frames):
             continue
