@@ -62,6 +62,7 @@ class SteppingAside:
         self._ticket: dict[str, Any] = {}  # of that request, if it continues a cell that has stepped aside
         self._cell: RunningCell | None = None
         self._is_in_cluster = False
+        self._clears = 0  # of the cell's output, when it returned
 
     def _report(self, request_id: str, **fields: object) -> None:
         """Sends a message to the shim. For any thread."""
@@ -73,6 +74,7 @@ class SteppingAside:
         """Prepares for an execute request, before it gets its execution count."""
         if self._ticket:
             self._autosave.savepoints.files.may_have_run_on = True
+        self._clears = 0
         self._request_id = str(request["header"].get("msg_id", ""))
         self._ticket = read_preemption_ticket(request.get("metadata") or {})
         if self._status_file.expects_return:
@@ -116,6 +118,7 @@ class SteppingAside:
             self._status_file.expects_return = False
             cell.preemption.on_return(time.process_time())  # the shim replaces it with the elapsed time
             cell.schedule.restart(self._ticket["cost"])
+            self._clears = self._transcript.count_clears()
             self._host.timer.schedule(functools.partial(self._await_entry, cell, request_id, ENTRY_S))
 
     def on_post_run_cell(self, result: Any) -> None:
@@ -136,7 +139,7 @@ class SteppingAside:
         if cell is not self._cell:
             return
         if remaining_s <= 0:
-            self._report_offer(cell, request_id, returned=True)
+            self._report_offer(cell, request_id, returned=True, has_cleared=self._clears > 0)
             return
         if cell.resumption is None:
             remaining_s = 0 if cell.is_in_loop() else remaining_s - POLL_S
@@ -183,7 +186,7 @@ class SteppingAside:
             return
         savepoint = replace(savepoint, needs_number=True)
         offer = message("cell-left-aside", savepoint=savepoint.describe(), command=savepoint.quoted_command())
-        has_cleared = self._transcript.count_clears() > 0  # this also flushes the cell's output
+        has_cleared = self._transcript.count_clears() > self._clears  # this also flushes the cell's output
         send_ticket(self._kernel, {
             "preemptions": self._ticket.get("preemptions", 0) + 1, "command": savepoint.command,
             "offer": str(offer), "execution": cell.execution.key, "count": cell.count,

@@ -191,7 +191,8 @@ void kernel_preempt_announce(struct kernel *k)
     show_absence(k, has_notice);
 }
 
-static void end_absence(struct kernel *k)
+/* Without `has_notice`, the cell has cleared its output to redraw its widgets. */
+static void end_absence(struct kernel *k, bool has_notice)
 {
     struct kernel_preempt *p = k->preempt;
     autojson json_t *ticket = suspended_ticket(p->away);
@@ -201,7 +202,7 @@ static void end_absence(struct kernel *k)
     buf_add(&duration, "%.1f s", (double)p->away_us / 1e6);
     if (times > 1)
         buf_add(&duration, " in total (%lld times)", times);
-    show(k, MSG_CELL_RETURNED, xasprintf(MSG_CELL_RETURNED_TEXT, buf_str(&duration)), true);
+    show(k, MSG_CELL_RETURNED, xasprintf(MSG_CELL_RETURNED_TEXT, buf_str(&duration)), has_notice);
     stop_following(p);
 }
 
@@ -252,7 +253,7 @@ bool kernel_preempt_report(struct kernel *k, struct jmsg *message)
         if (!json_get_bool(report, "returned", 0))
             return false;
         log_info("cell returned", "kernel", k->id, NULL);
-        end_absence(k);
+        end_absence(k, !json_get_bool(report, "has_cleared", 0));
         if (p->interrupts)
             return true;
     }
@@ -268,7 +269,7 @@ bool kernel_preempt_report(struct kernel *k, struct jmsg *message)
 void kernel_preempt_before_reply(struct kernel *k, const struct jmsg *cell)
 {
     if (cell && cell == k->preempt->away)
-        end_absence(k);
+        end_absence(k, true);
 }
 
 void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell)

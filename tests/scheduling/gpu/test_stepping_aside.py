@@ -22,6 +22,19 @@ class TensorCounter:
         return self.value
 counter = TensorCounter()
 counter.weights = torch.zeros(9 << 20, dtype=torch.int64).cuda()"""
+LIGHTNING = """import lightning, torch
+seen = []
+class Module(lightning.LightningModule):
+    def configure_optimizers(self):
+        return None
+    def training_step(self, batch):
+        seen.append(int(batch))
+        counter.step()
+        aside_cues.report()
+        time.sleep(0.05)
+        self.trainer.should_stop = aside_cues.is_set('enough')
+trainer = lightning.Trainer(accelerator='cpu', max_epochs=1, logger=False, enable_checkpointing=False,
+                            callbacks=[lightning.pytorch.callbacks.RichProgressBar()])"""
 UNLOADABLE = "other = aside_cues.Fragile()"
 
 
@@ -161,6 +174,36 @@ def test_a_display_is_updated_and_not_shown_again(aside):
     aside.preempt()
     aside.set("enough")
     assert codes_of(aside.trainer.collect(aside.cell)) == [None, "cell-stepped-aside"]
+
+
+@extended
+def test_the_notice_outlasts_the_redrawing_of_widgets(aside):
+    aside.train()
+    aside.finish()
+    aside.clear("enough")
+    aside.cell = aside.trainer.c.execute_async("import tqdm.notebook\nbar = tqdm.notebook.tqdm(total=9)\n" + LOOP)
+    aside.wait_again_for("offers")
+    aside.preempt()
+    aside.set("enough")
+    result = aside.trainer.collect(aside.cell)
+    assert len(result.of("clear_output")) == 1
+    assert codes_of(result) == [None, "cell-stepped-aside", None, "cell-returned"]
+
+
+@extended
+@pytest.mark.parametrize("brokered", [False], ids=["local"])
+def test_lightning_steps_aside_with_its_rich_bar(gpu_lab, tmp_path):
+    aside = AsideLab(gpu_lab, tmp_path, torch=True)
+    aside.train()
+    aside.finish()
+    aside.clear("enough")
+    aside.trainer.run(LIGHTNING)
+    aside.cell = aside.trainer.c.execute_async("trainer.fit(Module(), torch.utils.data.DataLoader(range(10**5)))")
+    aside.wait_again_for("offers")
+    aside.preempt()
+    aside.set("enough")
+    assert aside.trainer.collect(aside.cell).status == "ok"
+    assert aside.trainer.text("print(seen == list(range(len(seen))))") == "True"
 
 
 @extended
