@@ -166,7 +166,7 @@ def test_settings_that_a_continued_run_never_read_do_not_get_its_result(rent):
     machine(*RUN, rc=-signal.SIGKILL)
     machine.await_exit()
     replace(machine, {"settings.json": "2"})
-    assert "Continuing" in machine(*RUN).err
+    assert "Continuing" in machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "as-saved"}).err
     replace(machine, {"settings.json": "2"})
     assert machine(*RUN).out == "trained\n"
 
