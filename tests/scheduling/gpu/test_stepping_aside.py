@@ -181,7 +181,8 @@ def test_the_notice_outlasts_the_redrawing_of_widgets(aside):
     aside.train()
     aside.finish()
     aside.clear("enough")
-    aside.cell = aside.trainer.c.execute_async("import tqdm.notebook\nbar = tqdm.notebook.tqdm(total=9)\n" + LOOP)
+    aside.cell = aside.trainer.c.execute_async(
+        "import tqdm.notebook\nbar = tqdm.notebook.tqdm(total=9)\n" + LOOP)
     aside.wait_again_for("offers")
     aside.preempt()
     aside.set("enough")
@@ -198,7 +199,8 @@ def test_lightning_steps_aside_with_its_rich_bar(gpu_lab, tmp_path):
     aside.finish()
     aside.clear("enough")
     aside.trainer.run(LIGHTNING)
-    aside.cell = aside.trainer.c.execute_async("trainer.fit(Module(), torch.utils.data.DataLoader(range(10**5)))")
+    aside.cell = aside.trainer.c.execute_async(
+        "trainer.fit(Module(), torch.utils.data.DataLoader(range(10**5)))")
     aside.wait_again_for("offers")
     aside.preempt()
     aside.set("enough")
