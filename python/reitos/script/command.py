@@ -79,6 +79,16 @@ def _read_script(name: str, arguments: list[str], step: Step | None, handover: s
     return Script(name, arguments, text=text)
 
 
+def _exit_unfinished(run: Run | None, status: int) -> NoReturn:
+    """Exits without the exit handlers that a savepoint has restored, which belong to the script's real end."""
+    if run is None:
+        sys.exit(status)
+    run.end_now()
+    for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
+        stream.flush()
+    os._exit(status)
+
+
 def main() -> None:
     seat = seats.take()
     handover = seat.handover if seat else None
@@ -146,7 +156,7 @@ def main() -> None:
     except (Refused, OSError) as error:
         if dry_run.is_requested():
             dry_run.show_without_plan("impossible", reason_of(error))
-            return
+            _exit_unfinished(run, 0)
         if of_cell and step and is_new and step.size == 1:  # nobody has asked for savepoints
             report(message("command-unprotected", why=error))
             _leave_to_python(script)
@@ -157,8 +167,5 @@ def main() -> None:
                 print("reitos run:", render(reason_of(error), messages.SCRIPT), file=sys.stderr)
         if handover and notify_command and not step:  # a job notifies at its own end
             notify(notify_command, data, script.path, int(time.monotonic() - started), str(error))
-        if handover and run:  # the savepoint may have restored exit handlers, but the script is unfinished
-            run.end_now()
-            os._exit(2)
-        sys.exit(2)
+        _exit_unfinished(run, 2)
     run.execute(code)

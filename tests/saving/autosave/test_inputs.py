@@ -98,6 +98,17 @@ def test_the_choice_sets_the_baseline_of_later_savepoints(cli, choice, remaining
     assert changed_inputs(cli, "2").keys() == remaining
 
 
+def test_a_run_that_stops_with_its_plan_runs_no_exit_handler(cli):
+    write(cli, {"train.py": f"import atexit, os\n{CUES}\natexit.register(print, 'end')\n"
+                            f"rate = os.environ['RATE']\n{LOOP}    float(rate)"})
+    cli.env["RATE"] = "1"
+    cli(*RUN, rc=KILLED)
+    cli.env["RATE"] = "2"
+    assert cli(*RUN, rc=2).out == ""
+    cli(*RUN, "--apply", rc=KILLED)
+    assert cli(*RUN).out == "end\n"
+
+
 def test_a_variable_that_only_the_loop_reads_needs_consent(cli):
     write(cli, {"train.py": f"import os\n{CUES}\n{LOOP}    print(os.environ['RATE'])"})
     cli.env["RATE"] = "1"
