@@ -8,6 +8,7 @@ readings counts only up to a bound.
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import resource
 import time
@@ -15,7 +16,7 @@ from collections.abc import Iterable
 
 
 def _read(path: str) -> bytes:
-    with open(path, "rb", buffering=0) as file:
+    with io.FileIO(path) as file:  # a notebook may have wrapped open()
         return file.read(4096)
 
 
