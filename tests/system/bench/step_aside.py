@@ -1,6 +1,6 @@
 """A class of 30 and two long trainings share two GPUs whose driver refuses checkpoints (test doubles).
 
-The variants run at the same time, each on a mock machine of its own, and replay the same cells. The simulator
+The variants run one at a time, each on a mock machine of its own, and replay the same cells. The simulator
 then replays them too, with the costs that the first variant has shown. A cell's wait counts from its time in
 the workload, even if the previous cell still waits then. All GPU work is a sleep.
 """
@@ -337,9 +337,9 @@ def main():
         rooms = {DEFAULT: Classroom(stack), OFF: Classroom(stack, lend_savepoints="off")}
         if args.baseline:
             rooms[args.baseline[0]] = Classroom(stack, Path(args.baseline[1]).resolve())
-        with ThreadPoolExecutor(len(rooms)) as pool:
-            list(pool.map(Classroom.prepare, rooms.values()))
-            list(pool.map(lambda room: room.run(cells, room is rooms[DEFAULT]), rooms.values()))
+        for name, room in rooms.items():
+            room.prepare()
+            room.run(cells, is_watched=name == DEFAULT)
         result.update(evaluate(rooms, cells))
     (REPO / "build/bench-step-aside.json").write_text(json.dumps(result, indent=1) + "\n")
     print(format_report(result))
