@@ -397,7 +397,7 @@ story("called_without_a_name", """
 import collections.abc, logging, numpy as np
 from IPython.core.magic import Magics, magics_class, line_magic
 ip = get_ipython(); seen = []
-def after(*a): seen.append(len(seen))
+def after(info): info.raw_cell == '%reitos status' or seen.append(len(seen))
 class Shown:
     def __len__(self): return 0
 class Log:
