@@ -6,7 +6,7 @@ import contextlib
 import glob
 import json
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from reitos.script import Refused, run_file
 from reitos.script.job import Attempt
@@ -14,7 +14,7 @@ from reitos.script.step import Step
 from reitos.wording import losses
 from reitos.wording.messages import message
 
-VARIABLE = "REITOS_RANK"  # the Job of a rank that its parent has started (script/children)
+VARIABLE = "REITOS_RANK"  # the Job of a task (tasks.py), or of a rank that its parent has started
 RESTARTS_PER_RETURN = 1_000_000  # keeps a return from the queue apart from the launcher's next restart
 
 
@@ -31,11 +31,18 @@ class Job:
     port: int  # of that store
     obstacle: str  # why the job cannot be saved at all; it completes "because"
     host: str = "127.0.0.1"  # of the launcher's store
-    spans_hosts: bool = False  # each has a launcher of its own
+    spans_hosts: bool = False  # or may: no one launcher watches all ranks, and each reports its own end
     is_first_on_host: bool = False
     folder: str = ""  # where the ranks meet, if their parent has started them
     is_repeated: bool = False  # that parent has started them before
     start_over: str = ""  # what to delete so that it does
+    launcher: str = "parent"  # or "torchrun", "srun" or "mpirun"
+    local_rank: int = -1  # among the ranks of its host; by default, all ranks are on one
+    secret: str = field(default="", repr=False)  # admits a task of srun or mpirun to its store
+
+    def __post_init__(self) -> None:
+        if self.local_rank < 0:
+            object.__setattr__(self, "local_rank", self.rank)
 
 
 def find(returns: int = 0) -> Job | None:
@@ -47,6 +54,7 @@ def find(returns: int = 0) -> Job | None:
         return Job(**json.loads(described))
     size, rank = _number("WORLD_SIZE"), _number("RANK")
     port, obstacle = _number("MASTER_PORT"), ""
+    local_rank = _number("LOCAL_RANK")
     has_store = os.environ.get("TORCHELASTIC_USE_AGENT_STORE") == "True" and 0 < port < 1 << 16
     if size == 0 or (size == 1 and not has_store):
         return None
@@ -54,9 +62,9 @@ def find(returns: int = 0) -> Job | None:
         obstacle = message("ranks-without-launcher")
     elif _number("LOCAL_WORLD_SIZE") != size:
         return Job(rank, size, 0, port, "", host=os.environ.get("MASTER_ADDR", ""), spans_hosts=True,
-                   is_first_on_host=_number("LOCAL_RANK") == 0)
+                   is_first_on_host=local_rank == 0, launcher="torchrun", local_rank=local_rank)
     restarts = _number("TORCHELASTIC_RESTART_COUNT") + returns * RESTARTS_PER_RETURN
-    return Job(rank, size, restarts, port, obstacle)
+    return Job(rank, size, restarts, port, obstacle, launcher="torchrun", local_rank=local_rank)
 
 
 def describe_exits(intact: str, pattern: str) -> str:

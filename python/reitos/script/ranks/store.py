@@ -15,8 +15,6 @@ import socket
 import struct
 from typing import Protocol
 
-from reitos.state.common import own_time
-
 VALIDATE, COMPARE_SET, MAGIC = 0, 2, 0x3C85F7CE
 SIZE = struct.Struct("=Q")
 VALUE_BYTES_MAX = 8 << 20  # the server's own limit
@@ -35,8 +33,9 @@ class Store(Protocol):
 
 
 class LauncherStore:
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, secret: str = "") -> None:
         self._address = host, port
+        self._secret = secret  # for task_store.py; torchrun asks for none
         self._socket: socket.socket | None = None
 
     def swap(self, key: str, expected: bytes, desired: bytes) -> bytes:
@@ -47,7 +46,7 @@ class LauncherStore:
         connection = connection or socket.create_connection(self._address, ANSWER_S)
         try:
             if is_new:
-                _greet(connection)
+                _greet(connection, self._secret)
             value = _swap(connection, key, expected, desired)
         except BaseException:  # after an interrupt, the next request would get this one's answer
             connection.close()
@@ -55,10 +54,15 @@ class LauncherStore:
         self._socket = connection
         return value
 
+    def close(self) -> None:
+        if self._socket:
+            self._socket.close()
+        self._socket = None
 
-def _greet(connection: socket.socket) -> None:
+
+def _greet(connection: socket.socket, secret: str) -> None:
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.sendall(struct.pack("=BI", VALIDATE, MAGIC), socket.MSG_NOSIGNAL)
+    connection.sendall(secret.encode() + struct.pack("=BI", VALIDATE, MAGIC), socket.MSG_NOSIGNAL)
     key = f"/reitos/probe/{os.urandom(8).hex()}"
     for expected, desired, answer in PROBES:
         if _swap(connection, key, expected, desired) != answer:
@@ -78,6 +82,7 @@ def _receive_part(connection: socket.socket, size: int) -> bytes:
         try:
             return connection.recv(size)
         except TimeoutError:
+            from reitos.state.common import own_time  # the hook starts without it
             if not own_time.is_working(os.getppid()):
                 raise
     return connection.recv(size)
