@@ -35,14 +35,14 @@ from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts
 from reitos.script.ranks.mirrored import Mirrored
 from reitos.script.ranks.shared_undo import SharedUndo
-from reitos.script.ranks.store import LauncherStore
+from reitos.script.ranks.store import LauncherStore, Store
 from reitos.script.run_file import RunFile
 from reitos.state.adapters import _torch_distributed as distributed
 from reitos.state.common.own_time import PeerTime
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
-from reitos.state.pytorch import lightning_signals, process_groups
+from reitos.state.pytorch import job_meeting, lightning_signals, process_groups
 from reitos.wording.losses import Note, code_of
 from reitos.wording.messages import message, reason_of
 
@@ -131,7 +131,9 @@ class RankProcess:
         self._awaits_mirror = self._awaits_others = False  # at its end
         if not job.obstacle:
             try:
-                store = local_meeting.FileStore(job.folder) if job.folder else LauncherStore(job.host, job.port)
+                store: Store = LauncherStore(job.host, job.port, job.secret)
+                if job.folder:
+                    store = local_meeting.FileStore(job.folder)
                 if job.spans_hosts:
                     program = os.path.basename(program)  # -o may differ between hosts
                     job = replace(job, restarts=count_restarts(store, job, program, START_S))
@@ -145,6 +147,8 @@ class RankProcess:
             self._undo = SharedUndo(self._meeting, job.rank, self._on_loaded)
             keeper.share_undo(self._undo)
             UndoLog.notes_times = True
+            job_meeting.current = job_meeting.JobMeeting(job.launcher, job.rank, job.size, job.local_rank,
+                                                         job.host, self._meeting.exchange)
             distributed.follow(job.restarts, self._stop_saving)
         if job.folder:
             local_meeting.follow_rendezvous(job, keeper.files.ignore, self._stop_saving)
