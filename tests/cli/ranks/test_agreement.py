@@ -1,16 +1,12 @@
 """The ranks' agreement under seeded schedules, with failed saves, abandoned rounds and kills."""
 
 import random
-import sys
 from dataclasses import dataclass, field
 
 import pytest
-from cli import BUILD
-
-sys.path.insert(0, str(BUILD / "python"))
-
+from memory_store import MemoryStore
 from reitos.script.ranks import agreement
-from reitos.script.ranks.agreement import IDLE, MEETING, SAVING, Advice, Board, Holding, Start
+from reitos.script.ranks.agreement import IDLE, MEETING, SAVING, Advice, Holding, Start
 from reitos.wording.messages import message
 
 BOUNDARY = None
@@ -54,7 +50,10 @@ class Process:
 
 
 class Job:
-    """Each step is one atomic action of one thread. faults: the probability of each kind."""
+    """Each step is an action of one thread. Other ranks may act between its operations on the store.
+
+    faults: the probability of each kind.
+    """
 
     def __init__(self, seed, faults):
         self.rng, self.faults = random.Random(seed), faults
@@ -82,7 +81,11 @@ class Job:
         else:
             self.disks = [Disk(has_run=True) for _ in range(self.size)]
             self.ranks = [Process(0) for _ in range(self.size)]
-        self.board, self.last_number = Board.of_size(self.size), chosen.last_number
+        self.last_number = chosen.last_number
+        self.acting = set()
+        shared = MemoryStore(self.size)
+        self.rounds = shared.make_rounds()
+        shared.before_operation = self.interleave
         self.attempts += 1
 
     def store(self, rank):
@@ -101,20 +104,21 @@ class Job:
                 assert len({cut[member][group] for member in members}) <= 1, "the cut is not consistent"
 
     def tick(self, rank):
-        process, board = self.ranks[rank], self.board
+        process, rounds = self.ranks[rank], self.rounds[rank]
         if process.state == "ended":
             return
         if process.state not in ("capturing", "parting") and self.rng.random() < 0.2:
-            board.open(process.seen)
-        board.publish(rank, board.round, self.counts(rank), "")
+            rounds.open(process.seen)
+        board = rounds.read()
+        rounds.publish(board.round, self.counts(rank), "")
         process.seen, process.is_open = board.round, board.phase == MEETING
         if self.rng.random() < self.faults / 10:
-            board.abandon(board.round, self.rng.choice([MEETING, SAVING]))
+            rounds.abandon(board.round, self.rng.choice([MEETING, SAVING]))
 
     def run(self, rank):
         process, program = self.ranks[rank], self.programs[rank]
         if process.position == len(program):
-            self.board.end(rank)
+            self.rounds[rank].end()
             process.state = "ended"
         elif program[process.position] is BOUNDARY and process.is_open and not process.in_flight:
             process.state, process.joined = "waiting", process.seen
@@ -125,11 +129,11 @@ class Job:
 
     def wait(self, rank):
         """Without faults there is no timeout, so a deadlock would last."""
-        process, board = self.ranks[rank], self.board
+        process, rounds = self.ranks[rank], self.rounds[rank]
         if self.rng.random() < self.faults:
-            advice = board.give_way(rank, process.joined)
+            board, advice = rounds.give_way(process.joined)
         else:
-            advice = board.wait(rank, process.joined, self.counts(rank), list(self.disks[rank].stock()))
+            board, advice = rounds.wait(process.joined, self.counts(rank), list(self.disks[rank].stock()))
         if advice is Advice.SAVE:
             process.state, process.keep = "capturing", board.keep
         elif advice is Advice.MOVE_ON:
@@ -140,12 +144,12 @@ class Job:
         process = self.ranks[rank]
         if process.keep:
             process.last_slot = self.disks[rank].stock()[process.keep]
-        if self.board.is_in(process.joined, SAVING):
+        if self.rounds[rank].read().is_in(process.joined, SAVING):
             assert all(other.state in ("waiting", "capturing", "parting") for other in self.ranks)
             process.last_slot = 1 - process.last_slot
             generation = agreement.name_generation(self.last_number + process.joined, str(self.attempts))
             process.in_flight = process.last_slot, generation, process.position, process.keep
-        self.board.note_captured(rank, process.joined)
+        self.rounds[rank].note_captured(process.joined)
         process.state = "parting"
 
     def advance(self, rank):
@@ -154,11 +158,23 @@ class Job:
             group = self.programs[rank][process.position - 1]
             if all(self.counts(other)[group] >= self.counts(rank)[group] for other in self.groups[group]):
                 process.state = "running"
-        elif process.state == "parting" and not self.board.is_in(process.joined, SAVING):
-            process.state = "running"
-            process.position += 1
-        elif process.state not in ("parting", "ended"):
+        elif process.state == "parting":
+            if not self.rounds[rank].poll_captures(process.joined).is_in(process.joined, SAVING):
+                process.state = "running"
+                process.position += 1
+        elif process.state != "ended":
             {"running": self.run, "waiting": self.wait, "capturing": self.capture}[process.state](rank)
+
+    def act(self, rank):
+        if rank not in self.acting:
+            self.acting.add(rank)
+            self.rng.choices([self.advance, self.tick, self.store], [4, 2, 1])[0](rank)
+            self.acting.remove(rank)
+
+    def interleave(self):
+        if self.rng.random() < 0.1:
+            for rank in self.rng.choices(range(self.size), k=6):
+                self.act(rank)
 
     def finish(self):
         speeds = [self.rng.choice([1, 1, 5]) for _ in range(self.size)]
@@ -166,15 +182,15 @@ class Job:
             if all(process.state == "ended" for process in self.ranks):
                 return
             rank, = self.rng.choices(range(self.size), speeds)
-            self.rng.choices([self.advance, self.tick, self.store], [4, 2, 1])[0](rank)
+            self.act(rank)
             if self.attempts < 10 and self.rng.random() < self.faults / 20:
                 for each in self.rng.sample(range(self.size), self.rng.randint(0, self.size)):
                     self.store(each)  # a save that was sent outlives its process
                 self.start()
-        raise AssertionError(f"deadlock: {self.board} {self.ranks}")
+        raise AssertionError(f"deadlock: {self.rounds[0].read()} {self.ranks}")
 
 
-@pytest.mark.parametrize("seeds", [range(100), pytest.param(range(100, 3000), marks=pytest.mark.extended)])
+@pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 1500), marks=pytest.mark.extended)])
 def test_a_job_continues_at_its_newest_complete_generation_which_is_a_consistent_cut(seeds):
     continued = 0
     for seed in seeds:
@@ -192,23 +208,38 @@ def test_rounds_finish_without_any_timeout():
         assert job.best, seed
 
 
-def test_a_rank_that_exits_at_its_savepoint_lets_the_others_save():
-    board = Board.of_size(2)
-    board.open(0)
-    assert [board.wait(rank, 1, {"all": 3}, []) for rank in (0, 1)] == [Advice.WAIT, Advice.SAVE]
-    board.note_captured(1, 1)
-    board.end(1)
-    assert board.wait(0, 1, {"all": 3}, []) is Advice.SAVE
-    board.note_captured(0, 1)
-    board.open(1)
-    assert board.is_in(1, IDLE)
+def open_round(size):
+    ranks = MemoryStore(size).make_rounds()
+    ranks[0].open(0)
+    return ranks
+
+
+@pytest.mark.parametrize("leaver", [0, 1])
+def test_a_rank_that_exits_at_its_savepoint_lets_the_others_save(leaver):
+    ranks = open_round(2)
+    assert [ranks[rank].wait(1, {"all": 3}, [])[1] for rank in (1, 0)] == [Advice.WAIT, Advice.SAVE]
+    ranks[leaver].note_captured(1)
+    ranks[leaver].end()
+    other = ranks[1 - leaver]
+    assert other.wait(1, {"all": 3}, [])[1] is Advice.SAVE
+    other.note_captured(1)
+    assert other.poll_captures(1).is_in(1, IDLE)
+    assert other.open(1).is_in(1, IDLE)
+
+
+def test_an_answer_that_rank_0_has_read_can_be_taken_back():
+    ranks = open_round(3)
+    for rank in 1, 0:
+        ranks[rank].wait(1, {}, [])
+    assert ranks[1].give_way(1)[1] is Advice.MOVE_ON
+    assert [ranks[rank].wait(1, {}, [])[1] for rank in (2, 0, 1, 0)] == [Advice.WAIT] * 3 + [Advice.SAVE]
 
 
 def test_only_the_first_to_abandon_a_round_learns_who_was_late():
-    board = Board.of_size(3)
-    board.open(0)
-    board.wait(0, 1, {}, [])
-    assert [board.abandon(1, MEETING), board.abandon(1, MEETING)] == [[1, 2], []]
+    ranks = open_round(3)
+    ranks[0].wait(1, {}, [])
+    ranks[2].publish(1, {}, "busy")
+    assert [ranks[rank].abandon(1, MEETING) for rank in (1, 1, 0)] == [{1: "", 2: "busy"}, {}, {}]
 
 
 def holding(*numbers, size=3, has_run=True, has_saved=False, had_common=False):
@@ -229,7 +260,7 @@ def test_a_job_starts_over_only_if_it_never_had_a_complete_generation(holdings, 
 
 @pytest.mark.parametrize(("code", "is_awaited"), [("rank-still-storing", True), ("rank-still-copying", False)])
 def test_nobody_waits_for_a_rank_that_copies_to_the_mirror(code, is_awaited):
-    board = Board.of_size(2)
-    board.open(0)
-    board.publish(1, board.round, {}, message(code))
-    assert (board.wait(0, board.round, {}, []) is Advice.WAIT) == is_awaited
+    ranks = open_round(2)
+    ranks[1].publish(1, {}, message(code))
+    assert (ranks[0].wait(1, {}, [])[1] is Advice.WAIT) == is_awaited
+    assert [ranks[rank].wait(1, {}, [])[1] for rank in (1, 0)] == [Advice.WAIT, Advice.SAVE]

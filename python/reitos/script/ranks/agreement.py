@@ -4,6 +4,10 @@ A rank's *counts* are the numbers of collectives that it has issued in each proc
 which all counts are equal are a consistent cut, even in different loops. In a *round*, a rank waits at a
 boundary only while no other is ahead of it, because that one may be blocked in a collective that needs it.
 
+The *front* is the highest count of each group. A rank that waits there answers the present *call*, and thereby
+promises to stay for as long as that call lasts. A new call starts when the front moves, or when a rank takes
+its promise back. All ranks save once all have answered the same call; rounds.py collects the answers.
+
 There is no commit record. Each rank has two savepoints, labelled with their *generation*. The job continues at
 the newest generation that all ranks have, and a round tells each rank not to overwrite that one. A rank may
 therefore die, or fail to save, at any moment. Across hosts, a round counts only what is in the mirror.
@@ -15,9 +19,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
-
-from reitos.wording.losses import code_of
+from dataclasses import dataclass, field
 
 Counts = dict[str, int]
 IDLE, MEETING, SAVING = "idle", "meeting", "saving"
@@ -53,90 +55,77 @@ def newest_common(stocks: Iterable[Collection[str]]) -> str:
 
 @dataclass
 class Board:
-    """What the ranks of one attempt share. Lists are indexed by rank."""
+    """What the ranks of one attempt share.
 
-    counts: list[Counts]  # the last that each has published in this round
-    reasons: list[str]  # why each cannot wait at a boundary, if it knows
-    copying: list[bool]  # whether that reason is COPYING
-    stocks: list[list[str] | None]  # the stored generations of each waiting rank; None if it is not waiting
-    captured: list[bool]
+    Its size does not depend on their number. If many take the same step at once, only the first changes it.
+    """
+
     round: int = 0
     phase: str = IDLE
+    call: int = 0  # counted over all rounds
+    front: Counts = field(default_factory=dict)  # while MEETING
+    copier: int | None = None  # while MEETING: one of the ranks whose reason is COPYING
     keep: str = ""  # while SAVING: the generation that no rank may overwrite
+    closer: int | None = None  # the rank that has ended the round
     ended: int | None = None  # the first rank that takes part in no more rounds
     is_last: bool = False  # a rank exits at the savepoint that it has captured
-
-    @classmethod
-    def of_size(cls, size: int) -> Board:
-        assert size > 0
-        return cls([{} for _ in range(size)], [""] * size, [False] * size, [None] * size, [False] * size)
 
     def is_in(self, number: int, phase: str) -> bool:
         assert number <= self.round
         return (self.round, self.phase) == (number, phase)
 
+    def is_worth_waiting(self, number: int, counts: Counts) -> bool:
+        """Returns whether a rank with these counts should wait at its boundary."""
+        return self.is_in(number, MEETING) and self.copier is None and not is_ahead(self.front, counts)
+
     def open(self, last: int) -> None:
         """last: the latest round that the caller knows of, which may have made its request obsolete."""
         if self.is_in(last, IDLE) and self.ended is None:
-            vars(self).update(vars(self.of_size(len(self.counts))), round=last + 1, phase=MEETING,
-                              is_last=self.is_last)
+            vars(self).update(vars(Board(last + 1, MEETING, self.call + 1, is_last=self.is_last)))
 
-    def publish(self, rank: int, number: int, counts: Counts, reason: str) -> None:
-        """For a rank that is running, or blocked in a collective."""
-        if self.is_in(number, MEETING) and self.stocks[rank] is None:
-            assert not is_ahead(self.counts[rank], counts)
-            self.counts[rank], self.reasons[rank] = counts, str(reason)
-            self.copying[rank] = code_of(reason) == COPYING
+    def advance(self, rank: int, number: int, counts: Counts, is_copying: bool) -> None:
+        """Moves the front up to a rank's counts, and records whether that rank is copying."""
+        if not self.is_in(number, MEETING):
+            return
+        if is_ahead(counts, self.front):
+            self.call += 1
+        for group, count in counts.items():  # no waiting rank is a member of a group that is new here
+            self.front[group] = max(count, self.front.get(group, count))
+        if self.copier in (None, rank):
+            self.copier = rank if is_copying else None
 
-    def wait(self, rank: int, number: int, counts: Counts, stock: list[str]) -> Advice:
-        """The rank is at a boundary, and none of its saves is in flight. It repeats this while told to wait."""
-        if self.is_in(number, MEETING):
-            assert self.stocks[rank] is None or self.counts[rank] == counts
-            self.counts[rank], self.stocks[rank], self.reasons[rank] = counts, stock, ""
-            self.copying[rank] = False
-            if any(self.copying) or any(is_ahead(other, counts) for other in self.counts):
-                return self.give_way(rank, number)
-            stocks = [each for each in self.stocks if each is not None]
-            if len(stocks) < len(self.stocks) or any(is_ahead(a, b) for a in self.counts for b in self.counts):
-                return Advice.WAIT
-            self.phase, self.keep = SAVING, newest_common(stocks)
-        return self.give_way(rank, number)
+    def withdraw(self, number: int, call: int | None) -> None:
+        """Makes the answers to `call` worthless, because a rank that has given one wants to run on."""
+        if self.is_in(number, MEETING) and self.call == call:
+            self.call += 1
 
-    def give_way(self, rank: int, number: int) -> Advice:
-        """The rank waits no longer, unless the others already count on it."""
+    def agree(self, number: int, call: int, keep: str) -> None:
+        """Tells the ranks to save, if the call that all have answered still lasts."""
+        if self.is_in(number, MEETING) and self.call == call:
+            self.phase = SAVING
+            self.keep = keep
+            self.front = {}
+
+    def make_last(self, number: int) -> None:
+        """Records that a rank exits at this round's savepoint."""
         if self.is_in(number, SAVING):
-            assert self.stocks[rank] is not None and not self.captured[rank]
-            return Advice.SAVE
-        if self.is_in(number, MEETING):
-            self.stocks[rank] = None
-        return Advice.MOVE_ON
+            self.is_last = True
 
-    def note_captured(self, rank: int, number: int, exits: bool = False) -> None:
-        """Whether or not its save has succeeded. No rank runs on, and changes files, before all have."""
-        assert not self.is_in(number, MEETING)
-        if self.is_in(number, SAVING):
-            self.captured[rank] = True
-            self.is_last |= exits
-            if all(self.captured):
-                self.phase = IDLE
-
-    def abandon(self, number: int, phase: str) -> list[int]:
-        """Ends the round if it is still in `phase`, and returns the ranks that it was waiting for."""
+    def close(self, rank: int, number: int, phase: str) -> None:
+        """Ends the round if it is still in `phase`."""
         assert phase != IDLE
-        if not self.is_in(number, phase):
-            return []
-        self.phase = IDLE
-        if phase == SAVING:
-            return [rank for rank, has_captured in enumerate(self.captured) if not has_captured]
-        absent = [rank for rank, stock in enumerate(self.stocks) if stock is None]
-        return absent or list(range(len(self.stocks)))
+        if self.is_in(number, phase):
+            self.phase = IDLE
+            self.closer = rank
+            self.front = {}
 
-    def end(self, rank: int) -> None:
-        """A rank that exits at its savepoint leaves the others to finish theirs."""
+    def end(self, rank: int, has_captured: bool) -> None:
+        """Prevents further rounds. A rank that exits at its savepoint leaves the others to finish theirs."""
         if self.ended is None:
             self.ended = rank
-        if not (self.phase == SAVING and self.captured[rank]):
-            self.phase = IDLE
+        self.close(rank, self.round, MEETING)
+        if not has_captured:
+            self.close(rank, self.round, SAVING)
 
 
 @dataclass

@@ -15,7 +15,7 @@ import contextlib
 import math
 import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
@@ -32,8 +32,9 @@ from reitos.script import Refused, report, stale_savepoint
 from reitos.script.ranks import agreement, hosts, launch, local_meeting, outcomes
 from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
 from reitos.script.ranks.launch import Job
-from reitos.script.ranks.meeting import Absent, Meeting, count_restarts
+from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
 from reitos.script.ranks.mirrored import Mirrored
+from reitos.script.ranks.rounds import Rounds
 from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.ranks.store import LauncherStore, Store
 from reitos.script.run_file import RunFile
@@ -124,6 +125,7 @@ class RankProcess:
         self._stock: dict[str, Stored] = {}
         self._stock_round = 0  # in which it was read
         self._agreed: Board | None = None  # while it saves
+        self._offered: agreement.Counts = {}  # its counts at the boundary where it last waited
         self._saved_round = 0  # the last one in which it has tried to save
         self._meeting: Meeting | None = None
         self._program, self._token = program, os.urandom(4).hex()
@@ -144,6 +146,7 @@ class RankProcess:
                 self._obstacle = message("launcher-unreachable", why=error)
         script.is_news = self._is_news
         if self._meeting:
+            self._rounds = Rounds(self._meeting, job)
             self._undo = SharedUndo(self._meeting, job.rank, self._on_loaded)
             keeper.share_undo(self._undo)
             UndoLog.notes_times = True
@@ -321,9 +324,8 @@ class RankProcess:
 
     # ---- rounds: the timer's thread ----
 
-    def _change(self, step: Callable[[Board], Any]) -> tuple[Board, Any]:
-        assert self._meeting
-        return self._meeting.change(step)
+    def _pace(self, seconds: float) -> float:
+        return pace(seconds, self._job.size)
 
     def _wants_round(self) -> bool:
         schedule = self._cell.schedule
@@ -335,26 +337,28 @@ class RankProcess:
             return not self._cell.is_engaged  # it may be voting on the last round
         return self._job.rank == 0 and time.monotonic() >= self._next_round and schedule.is_own_time()
 
-    def _step_of_timer(self, board: Board) -> None:
-        """It runs under the meeting's lock, so it cannot touch PyTorch once leave() has returned."""
-        if self._has_left:
-            return
-        if self._wants_round():
-            board.open(self._round)
-        if board.phase == MEETING:
-            board.publish(self._job.rank, board.round, process_groups.counts(),
-                          self._reason or self._cell.execution.obstacle or "")
+    def _step_of_timer(self) -> Board:
+        """Opens a round if one is due, publishes the counts while one is open, and returns the board."""
+        assert self._meeting
+        with self._meeting.lock:  # so that it cannot touch PyTorch once leave() has returned
+            if self._has_left:
+                return self._rounds.read()
+            board = self._rounds.open(self._round) if self._wants_round() else self._rounds.read()
+            if board.phase == MEETING:
+                self._rounds.publish(board.round, process_groups.counts(),
+                                     self._reason or self._cell.execution.obstacle or "")
+            return board
 
     def _tick(self) -> None:
         if self._has_left:
             return
         try:
-            self._follow(self._change(self._step_of_timer)[0])
+            self._follow(self._step_of_timer())
         except OSError as error:
             self._lose_store(error)
         except RuntimeError as error:  # a back end without the count
             self._stop_saving(message("collectives-not-counted", why=text_of(error)))
-        self._timer.call_later(ROUND_TICK_S if self._is_open else IDLE_TICK_S, self._tick)
+        self._timer.call_later(self._pace(ROUND_TICK_S if self._is_open else IDLE_TICK_S), self._tick)
 
     def _follow(self, board: Board) -> None:
         now, interval = time.monotonic(), self._cell.schedule.interval
@@ -380,11 +384,12 @@ class RankProcess:
 
     def _abandon(self, number: int, phase: str) -> None:
         """From either thread."""
-        board, late = self._change(lambda board: board.abandon(number, phase))
+        absences = self._rounds.abandon(number, phase)
+        late = list(absences)
         if not late:
             return
         why = describe_absence(late, self._job.size)
-        reasons = [board.reasons[rank] for rank in late if board.reasons[rank]]
+        reasons = [reason for reason in absences.values() if reason]
         if phase == SAVING:
             why = message("ranks-slow-to-save", ranks=_name_ranks(late), seconds=CAPTURE_S)
         elif reasons:
@@ -434,20 +439,22 @@ class RankProcess:
         return sorted(self._mirrored.among(stock) if self._mirrored else stock)
 
     def _wait(self, number: int) -> tuple[Board, Advice]:
-        rank, counts, stock = self._job.rank, process_groups.counts(), self._safe_generations(self._stock)
+        counts = self._offered = process_groups.counts()
+        stock = self._safe_generations(self._stock)
         waited = PeerTime(self._pids)
-        patience = math.inf if self._cell.schedule.urgent else PATIENCE_S  # the stop has its own deadline
+        patience = math.inf if self._cell.schedule.urgent else self._pace(PATIENCE_S)  # a stop has its deadline
         try:
             while not waited.has_reached(patience) and not self._has_round_expired():
-                board, advice = self._change(lambda board: board.wait(rank, number, counts, stock))
+                board, advice = self._rounds.wait(number, counts, stock)
                 if advice is not Advice.WAIT:
                     return board, advice
                 if self._waited >= WAITING_MAX_S:  # only now, so that this rank is not named as absent
                     self._abandon(number, MEETING)
-                time.sleep(WAIT_POLL_S)
-            return self._change(lambda board: board.give_way(rank, number))
+                time.sleep(self._pace(WAIT_POLL_S))
+            return self._rounds.give_way(number)
         except KeyboardInterrupt:  # the others must not count on this rank
-            self._change(lambda board: board.abandon(number, MEETING) or board.abandon(number, SAVING))
+            self._rounds.abandon(number, MEETING)
+            self._rounds.abandon(number, SAVING)
             raise
         finally:
             self._waited += waited.read()
@@ -455,10 +462,10 @@ class RankProcess:
     def find_obstacle(self) -> str | None:
         assert self._agreed
         number = self._agreed.round
-        if process_groups.counts() != self._agreed.counts[self._job.rank]:
+        if process_groups.counts() != self._offered:
             return message("collective-in-other-thread")
         try:
-            if not self._change(lambda board: board.is_in(number, SAVING))[1]:
+            if not self._rounds.read().is_in(number, SAVING):
                 return message("rank-left-behind")
         except OSError as error:
             return message("launcher-unreachable", why=error)
@@ -472,17 +479,20 @@ class RankProcess:
 
     def part(self, is_resumable: bool) -> None:
         assert self._agreed
-        rank, number = self._job.rank, self._agreed.round
+        number = self._agreed.round
         self._saved_round = number
         waited = PeerTime(self._pids)
         try:  # a rank that is stopping exits here, and so changes no file
             exits = is_resumable and self._cell.schedule.urgent
-            board, _ = self._change(lambda board: board.note_captured(rank, number, exits))
+            self._rounds.note_captured(number, exits)
+            if exits:
+                return
+            board = self._rounds.poll_captures(number)
             while board.is_in(number, SAVING) and not (is_resumable and self._cell.schedule.urgent):
                 if waited.has_reached(CAPTURE_S):
                     self._abandon(number, SAVING)
-                time.sleep(WAIT_POLL_S)
-                board, _ = self._change(lambda board: None)
+                time.sleep(self._pace(WAIT_POLL_S))
+                board = self._rounds.poll_captures(number)
             if board.is_last and is_resumable and (self._job.spans_hosts or self._job.folder):
                 self._stop_too()
         except OSError as error:
@@ -562,17 +572,30 @@ class RankProcess:
         if self._meeting and self._job.spans_hosts:
             with contextlib.suppress(OSError):  # the others have lost the store too
                 self._meeting.post("ended", [])
+                self._meeting.stop_polling("ended")
 
     def leave(self) -> None:
         """From any thread. There are no more rounds in this attempt."""
         self._has_left, self._is_open = True, False
         if self._meeting:
             with contextlib.suppress(OSError):  # the others have lost the store too
-                self._change(lambda board: board.end(self._job.rank))
+                self._rounds.end()
 
     def has_lost_rank(self) -> bool:
         """From any thread. The launcher then stops the others, which cannot take a savepoint any more."""
         return not all(os.path.exists(f"/proc/{pid}") for pid in self._pids)
+
+    def _exchange_last_stocks(self, own: list[str]) -> list[Any] | None:
+        """Returns the generations with which each rank ends, or None if some have not ended yet."""
+        assert self._meeting
+        deadline = time.monotonic() + CAPTURE_S * self._cell.schedule.urgent
+        self._meeting.post("ended", own)
+        while time.monotonic() < deadline and not self.has_lost_rank():
+            if stocks := self._meeting.poll("ended"):
+                return stocks
+            time.sleep(self._pace(ROUND_TICK_S))
+        self._meeting.stop_polling("ended")
+        return self._meeting.collect("ended")
 
     def report_savepoint(self) -> None:
         """Once this rank's saves have settled: says where the job would continue, if all ranks get here.
@@ -582,19 +605,14 @@ class RankProcess:
         """
         if self._meeting is None or not self._attempt:
             return
-        deadline = time.monotonic() + CAPTURE_S * self._cell.schedule.urgent
         try:
             found = {generation: Autosave.read(self._keeper.ask, each.version)
                      for generation, each in self._read_stock(self._cell.execution.key).items()}
             self._awaits_others = True
-            self._meeting.post("ended", self._safe_generations(found))
-            while None in (stocks := self._meeting.peek("ended")):
-                if time.monotonic() >= deadline or self.has_lost_rank():
-                    return
-                time.sleep(ROUND_TICK_S)
+            stocks = self._exchange_last_stocks(self._safe_generations(found))
         except (OSError, Refusal, Closed) as error:  # the next start looks for itself
             self._keeper.notices.log(f"cannot tell where the job would continue: {error}")
             return
-        if generation := agreement.newest_common(stocks):
+        if stocks and (generation := agreement.newest_common(stocks)):
             report(message("command-continues", time=found[generation].time, where=found[generation].where))
             stale_savepoint.warn_at_exit(self._cell.execution)
