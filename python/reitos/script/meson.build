@@ -10,6 +10,7 @@ foreach f : script_files
 endforeach
 install_data(script_files, install_dir: package_dir / 'script')
 subdir('children')
+subdir('front_ends')
 subdir('hook')
 subdir('ranks')
 subdir('results')

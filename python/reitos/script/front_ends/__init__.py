@@ -1,0 +1,1 @@
+"""A run that starts torchrun or another launcher passes the job on to it (docs/internals/children.md)."""

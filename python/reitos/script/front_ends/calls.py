@@ -1,0 +1,128 @@
+"""Gives the job's variables to a launcher that the program starts. Other commands run as they were given.
+
+The program sees no change in os.environ, or in what it has passed. If a command cannot be examined, it runs
+unchanged, so Python reports bad arguments in its own words.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import shlex
+import subprocess
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from reitos.patches.patching import Patch
+from reitos.script import command_line, job
+from reitos.script.front_ends import commands
+
+if TYPE_CHECKING:
+    from reitos.script.front_ends.front_end import FrontEnd
+
+HOOK = os.path.join(os.path.dirname(os.path.abspath(job.__file__)), "hook")
+# Positions among the arguments of Popen._execute_child(), which only Popen's constructor calls.
+COMMAND, FOLDER, ENVIRONMENT, USES_SHELL = 0, 5, 6, 9
+
+LAUNCHES = Patch("subprocess.Popen, os.system, os.execv, os.execve",
+                 "In a script: gives savepoints to the ranks of a launcher that it starts, such as torchrun.")
+
+
+def _words_of(command: Any) -> list[str]:
+    """Returns an empty list for anything but a path, or a list or tuple of them."""
+    parts = command if isinstance(command, (list, tuple)) else [command]
+    if not all(isinstance(part, (str, bytes, os.PathLike)) for part in parts):
+        return []
+    return [os.fsdecode(part) for part in parts]
+
+
+class Calls:
+    """Installs the wrappers, which run in any thread."""
+
+    def __init__(self, front_end: FrontEnd) -> None:
+        self._front_end = front_end
+        self._settings = {name: value for name, value in os.environ.items() if name.startswith("REITOS_")}
+        self._plain_execve = os.execve
+        self._wrap(subprocess.Popen, "_execute_child", self._popen)
+        self._wrap(os, "system", self._system)
+        self._wrap(os, "execv", self._exec)  # os.execvp() and the others call these two
+        self._wrap(os, "execve", self._exec)
+        os.supports_fd.add(os.execve)
+        LAUNCHES.observe(subprocess.Popen, "_handle_exitstatus",
+                         after=lambda _, process, *args, **named: front_end.on_exit(process.pid))
+
+    def _wrap(self, holder: Any, name: str, replacement: Callable[..., Any]) -> None:
+        plain = getattr(holder, name)
+
+        @functools.wraps(plain)
+        def wrapper(*args: Any, **named: Any) -> Any:
+            try:
+                return replacement(plain, *args, **named)
+            except BaseException as error:
+                while error.__traceback__ and error.__traceback__.tb_frame.f_globals is globals():
+                    error.__traceback__ = error.__traceback__.tb_next
+                raise
+
+        if holder is os:
+            wrapper.__module__ = "os"  # where pickle finds it; the original is in posix
+        LAUNCHES.replace(holder, name, wrapper)
+
+    def _is_launch(self, words: list[str], uses_shell: bool = False, folder: Any = None) -> bool:
+        """Returns whether the command is to be part of the job. If so, the front end has prepared for it."""
+        with LAUNCHES.recording():
+            if uses_shell:
+                words = ["sh", "-c", *words]
+            launcher = commands.find_in_words(words, "".join(_words_of(folder)))
+            return bool(launcher) and self._front_end.admit(launcher)
+        return False
+
+    def _job_variables(self, python_path: str, line_sets_path: bool) -> dict[str, str]:
+        added = {job.VARIABLE: self._front_end.attempt_path, "PYTHONPATH": HOOK}
+        if python_path:
+            added["PYTHONPATH"] += f":{python_path}"
+        if python_path or line_sets_path:
+            added[job.EXTENDED_VARIABLE] = "1"
+        return added
+
+    def _environment(self, given: Mapping[Any, Any] | None, line_sets_path: bool = False) -> dict[str, str]:
+        if given is None:
+            given = os.environ
+        own = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
+        return self._settings | own | self._job_variables(own.get("PYTHONPATH", ""), line_sets_path)
+
+    def _popen(self, plain: Callable[..., None], process: subprocess.Popen[Any], *given: Any) -> None:
+        words = _words_of(given[COMMAND])
+        if not self._is_launch(words, given[USES_SHELL], given[FOLDER]):
+            plain(process, *given)
+            return
+        hooked = list(words)
+        if given[USES_SHELL]:
+            hooked[0] = command_line.with_hook(words[0], HOOK)
+        arguments = list(given)
+        arguments[COMMAND] = hooked
+        arguments[ENVIRONMENT] = self._environment(given[ENVIRONMENT], hooked != words)
+        plain(process, *arguments)
+        with LAUNCHES.recording():
+            self._front_end.on_start(process.pid, has_pipe=bool(process.stdout or process.stderr))
+
+    def _system(self, plain: Callable[[Any], int], command: Any) -> int:
+        """call_stack.py knows this function by name."""
+        if not self._is_launch(_words_of([command]), uses_shell=True):
+            return plain(command)
+        line = os.fsdecode(command)
+        hooked = command_line.with_hook(line, HOOK)
+        added = self._job_variables(os.environ.get("PYTHONPATH", ""), hooked != line)
+        settings = shlex.join(f"{name}={value}" for name, value in added.items())
+        with self._front_end.waiting():
+            return plain(f"export {settings}; {hooked}")
+
+    def _exec(self, plain: Callable[..., None], path: Any, argv: Any, *rest: Any, **named: Any) -> None:
+        program = "".join(_words_of([path]))
+        exists = os.path.isfile(program) and os.access(program, os.X_OK)  # os.execvp() tries each folder
+        if not exists or not self._is_launch([program, *_words_of(argv)[1:]]):
+            plain(path, argv, *rest, **named)
+            return
+        environment = self._environment(rest[0] if rest else named.get("env"))
+        with LAUNCHES.recording():
+            self._front_end.before_exec()
+        self._plain_execve(path, argv, environment)
