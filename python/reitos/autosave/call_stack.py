@@ -39,6 +39,7 @@ OPAQUE_MODULES = ("reitos.", "IPython.", "ipykernel.", "tqdm.", "joblib.", "jax.
 ADAPTED_LOOP = "reitos.state.adapters.joblib", "call"  # written to be re-entered
 AROUND_RANKS = "reitos.state.pytorch.launcher_calls"  # likewise
 RANKS_PARENT = "reitos.script.children.parent", "call"
+SYSTEM_CALL = "reitos.script.front_ends.calls", "_system"
 SHELL_CALLS = ("ipykernel.zmqshell", "system_piped"), ("reitos.kernel.hosted_commands", "system")
 IGNITE_ENGINE = "ignite.engine.engine"  # has an option that replaces its generators by plain loops
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
@@ -113,7 +114,7 @@ def _wait_for_children(frame: types.FrameType) -> str:
         return FOR_RANKS
     if (module, frame.f_code.co_name) in SHELL_CALLS:
         return FOR_COMMAND
-    if module == "subprocess":
+    if module == "subprocess" or (module, frame.f_code.co_name) == SYSTEM_CALL:
         return FOR_PROGRAM
     return ""
 

@@ -114,6 +114,7 @@ def main() -> None:
             launch.require_same_size(step.path, step.size, file)
         _provide_extension()
         from reitos.script import dry_job, run_identity, step_files
+        from reitos.script.front_ends.front_end import FrontEnd
         from reitos.script.run import Run
         from reitos.script.step_watch import StepWatch
         if seat:  # now, while no module beside the script can hide one of Python's
@@ -140,7 +141,9 @@ def main() -> None:
             return
         script.extend_path(at_start)
         start = dry_job.describe_start(step)
-        code = _prepare(run, file, seat)
+        front_end = FrontEnd(run, file, step)
+        with front_end.loading():
+            code = _prepare(run, file, seat)
         if start:
             file.update(start=start)
         if step and not handover:
@@ -153,6 +156,7 @@ def main() -> None:
             _notify_at_end(run, script, notify_command, int(notify_after), data, started)
         if seat and run.cell:
             Leaving(seat, run, run.cell)
+            front_end.leave_queue = seat.link.disconnect
     except (Refused, OSError) as error:
         if dry_run.is_requested():
             dry_run.show_without_plan("impossible", reason_of(error))

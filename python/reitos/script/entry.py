@@ -78,7 +78,7 @@ def _remove_hook(attempt: Attempt, hook: str) -> None:
     os.environ.pop(job.VARIABLE)
     os.environ.pop(job.LAUNCHER_VARIABLE, None)
     original, folders = attempt.settings.get("pythonpath"), os.environ.get("PYTHONPATH", "").split(":")
-    if original:
+    if os.environ.pop(job.EXTENDED_VARIABLE, "") or original:
         folders = [folder for folder in folders if folder != hook]
     else:
         folders = ["" if folder == hook else folder for folder in folders]

@@ -1,8 +1,8 @@
 """`reitos run --resume -- COMMAND`: a job, whose Python programs are its steps.
 
 run_job.c starts the command with hook/ on PYTHONPATH. In each Python process, entry.py then leaves a helper
-alone, lets a launcher pass the hook on, skips a finished step, or makes the program a run. A run does not pass
-the hook on, so its own children are plain processes. job_end.py cleans up after a launcher and the command.
+alone, lets a launcher pass the hook on, skips a finished step, or makes the program a run. A run passes
+the hook on only to a launcher (front_ends/). job_end.py cleans up after a launcher and the command.
 
 The job's folder has these files for each step, and a folder for each `reitos run` that is at work in it:
 
@@ -29,6 +29,7 @@ from reitos.script import report
 
 VARIABLE = "REITOS_JOB"  # the attempt's folder
 LAUNCHER_VARIABLE = "REITOS_LAUNCHER"  # the name of the nearest launcher's Member
+EXTENDED_VARIABLE = "REITOS_PATH_EXTENDED"  # a front end has put the hook before its own PYTHONPATH
 FILES, DONE = ".files", ".done"
 NAMED_RUNS = "/reitos-runs/"  # in the path of each run with --name; see run_name.c
 

@@ -201,6 +201,8 @@ class Run:
                 return None
         if host := file.earlier["saved_on"]:
             raise Refused(message("savepoint-on-other-host", host=host, start_over=file.start_over))
+        if file.earlier.get("has_launched"):  # its ranks have the savepoints
+            return None
         if found:
             report(message("run-starts-over-because", why=found.obstacle))
         else:
@@ -436,6 +438,19 @@ class Run:
         """In a process that runs no exit handlers, or only after it has reported to its parent."""
         atexit.unregister(self._at_exit)
         self._at_exit()
+
+    def end_before_exec(self) -> None:
+        """Finishes the run of a script that replaces itself with a launcher. It leaves no result."""
+        atexit.unregister(self._at_exit)
+        if cell := self._keeper.running_cell:
+            cell.close()
+        if self._ranks:
+            self._ranks.leave()
+        self._file.remove()
+        self._keeper.end_script(True)
+        if self.has_saved():
+            self._ending.release_savepoints(self._script.text, None)
+        self._ending.await_store()
 
     def _release_own_ranks(self) -> None:
         try:
