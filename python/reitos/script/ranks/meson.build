@@ -1,6 +1,7 @@
 rank_files = files('__init__.py', 'agreement.py', 'hosts.py', 'launch.py', 'local_meeting.py', 'meeting.py',
                    'mirrored.py', 'outcomes.py', 'rank.py', 'shared_undo.py', 'store.py')
 rank_files += files('rounds.py')
+rank_files += files('address.py')
 foreach f : rank_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach

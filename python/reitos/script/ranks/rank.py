@@ -30,6 +30,7 @@ from reitos.autosave.schedule import RESUMABLE_SHARE
 from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, report, stale_savepoint
 from reitos.script.ranks import agreement, hosts, launch, local_meeting, outcomes
+from reitos.script.ranks.address import PresentAddress
 from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
@@ -250,7 +251,10 @@ class RankProcess:
         except NotResumable as error:
             raise Refused(message("ranks-cannot-continue", why=error, start_over=file.advise(error))) from error
         self._undo.kept_log = chosen.label["log"]
-        process_groups.expect(chosen.label["groups"])
+        assert job_meeting.current
+        address = PresentAddress(job_meeting.current, self._job.port)
+        address.install()
+        process_groups.expect(chosen.label["groups"], address.open_store)
         found.name, found.is_earlier, found.previous, found.point = chosen.name, False, None, None
         return found
 

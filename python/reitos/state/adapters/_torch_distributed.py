@@ -172,5 +172,6 @@ def finish_loading(exchange: Callable[[list[str]], list[Any]]) -> None:
     """All ranks call it once their variables are loaded. Raises RuntimeError."""
     if not adapter.is_active():
         raise RuntimeError(message("torch-adapter-off"))
-    process_groups.repeat_calls()
+    process_groups.require_groups()
     replicas.connect_loaded(exchange)
+    process_groups.restore_timeouts()

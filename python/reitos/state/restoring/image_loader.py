@@ -8,7 +8,7 @@ from typing import Any
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, Report
 from reitos.state.objects import load_notes, restored_threads
 from reitos.state.process import ambient, library_state, modules, packages, traits
-from reitos.state.pytorch import displaced
+from reitos.state.pytorch import displaced, process_groups
 from reitos.state.restoring import reloaded, starting_values
 
 IMPORT_ERRORS = "ImportError: ", "ModuleNotFoundError: ", "AttributeError: "
@@ -34,6 +34,15 @@ def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[i
     return bool(additions)
 
 
+def _select_device(state: dict[str, Any]) -> None:
+    """Selects a rank's GPU before its groups and pinned tensors are made, which would otherwise use GPU 0.
+
+    load() sets all options afterwards, and reports a failure then.
+    """
+    if device := state.get("torch_options", {}).get("current device"):
+        ambient.restore({"torch_options": {"current device": device}}, parts=("torch_options",))
+
+
 @restored_threads.deferred()
 def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, notes: list[str] | None = None,
          into: dict[str, Any] | None = None, packs: Sequence[int] = (), changes: Any = None,
@@ -53,6 +62,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
         said.extend(ambient.restore(state, parts=ambient.EARLY))
         if into is not None:
             ambient.reset(state)
+        if process_groups.is_continuing():
+            _select_device(state)
 
     target = namespace if into is None else into
     options: dict[str, Any] = {"globals": namespace, "ambient": before, "packs": tuple(packs),
@@ -67,6 +78,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
     # Only the kernel's own state moves back later. A checkout is a cell, which may wait.
     with displaced.overflowing(changes is not None, may_queue=into is not None):
         report = Report(_state.decode(source, target, options))
+    if RUNNING_CELL in report:  # a rank with a group among its variables is already waiting for this one
+        process_groups.repeat_calls()
     report.ambient = state
     if changes is not None:
         changes.restored(target, report, options["info"], stay)
