@@ -18,13 +18,11 @@ from reitos.patches.patching import Patch
 from reitos.script import dry_run, in_cell, invocation, job, job_end, report
 from reitos.script.invocation import Invocation
 from reitos.script.job import Attempt, Member
-from reitos.script.ranks import launch
+from reitos.script.ranks import launch, tasks
 from reitos.script.step import FALLBACK, Step
 from reitos.script.step_choice import Choice
 from reitos.script.step_identity import Identity, follow_earlier_outputs
 from reitos.wording.messages import message
-
-OTHER_SIZES = "OMPI_COMM_WORLD_SIZE", "PMI_SIZE", "SLURM_STEP_NUM_TASKS"
 
 LAUNCHER = Patch("Exit handlers of torchrun and other launchers",
                  "Releases the savepoints of the ranks when their launcher has succeeded.")
@@ -110,9 +108,8 @@ def _read_rank() -> tuple[int, int]:
         if not number.isdecimal() or int(number) >= int(size):
             raise Unprotected(message("rank-out-of-range", size=size))
         return int(number), int(size)
-    for name in OTHER_SIZES if not size else ():
-        if os.environ.get(name, "") not in ("", "0", "1"):
-            raise Unprotected(message("other-launcher", variable=name, value=os.environ[name]))
+    if not size and (variables := tasks.find_variables()):
+        raise Unprotected(message("other-launcher", variable=variables.size, value=os.environ[variables.size]))
     return 0, 1
 
 
@@ -151,12 +148,28 @@ def _is_skipped(attempt: Attempt, member: Member, title: str) -> bool:
     return True
 
 
+def _find_task(attempt: Attempt) -> tasks.Task | None:
+    """Returns the task that this process is. A cell's command is none merely because its kernel is."""
+    variables = tasks.find_variables()
+    if variables and "cell" in attempt.settings and variables.size not in attempt.own_variables():
+        return None
+    return tasks.find()
+
+
+def _spans_hosts(task: tasks.Task | None) -> bool:
+    if task:
+        return not task.is_on_one_host
+    started = launch.find()
+    return bool(started and started.spans_hosts)
+
+
 def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
-    number, member.size = _read_rank()
+    task = _find_task(attempt)
+    number, member.size = (task.rank, task.size) if task else _read_rank()
     source = _find_source(called)
     if source is None:
         return
-    if "network_data" in attempt.settings and (started := launch.find()) and started.spans_hosts:
+    if "network_data" in attempt.settings and _spans_hosts(task):
         raise Unprotected(message("data-folder-shared"))
     try:
         programs.provide_extension()
@@ -164,6 +177,10 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
         raise Unprotected(message("python-unsupported", python=sys.executable, why=error)) from error
     title = shlex.join([called.target, *called.arguments])
     member.python = sys.executable
+    if task:
+        from reitos.script import task_entry  # slow to import
+        task_entry.enter(attempt, task, called, member, source)
+        return
     with attempt.locked():
         identity = Identity(attempt, called, source[1])
         choice = Choice(attempt, identity.choose_name(), f".rank{number}" if member.size > 1 else "")

@@ -8,6 +8,7 @@ The job's folder has these files for each step, and a folder for each `reitos ru
 
     STEP.resume, STEP.rankN.resume   run files, while the step is unfinished
     STEP.files, STEP.done            what it has read and written (step_files.py), until the job succeeds
+    tasks-ID.address                 while the tasks of srun or mpirun look for each other (ranks/roll_call.py)
     attempt-ID/job, running          from run_job.c: settings, and a lock
     attempt-ID/NAME.process          a Member for each run and launcher that this attempt has started
 
@@ -60,6 +61,7 @@ class Member:
     is_alone: bool = False  # a launcher that is the whole command, and starts one step
     outcome: str = ""  # "succeeded" at its exit, and "finished" once its savepoints are released
     error: str = ""
+    is_task: bool = False  # a rank that srun or mpirun has started
 
     @classmethod
     def of_this_process(cls, name: str) -> Member:
@@ -154,10 +156,12 @@ class Attempt:
                       if hash_entry(name + b"=" + value) not in inherited)
 
     def store_options(self) -> list[str]:
-        """Unless --data was given, each node of `srun` chooses its own folder."""
+        """Unless --data was given, each node of `srun` or `mpirun` chooses its own folder."""
         names = ["data", "mirror"]
         node = os.environ.get("SLURMD_NODENAME")
-        if node and self.settings.get("data_node", node) != node:
+        host = os.uname().nodename  # mpirun passes the first node's variables on
+        is_other_node = bool(node) and self.settings.get("data_node", node) != node
+        if is_other_node or self.settings.get("data_host", host) != host:
             names.remove("data")
         return [f"--{name}={self.settings[name]}" for name in names if name in self.settings]
 

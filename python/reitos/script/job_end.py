@@ -29,7 +29,7 @@ RELEASE_S = 2400  # it includes the wait for the mirror (mirror_wait.py)
 MIRROR_S = 150  # a store gives it two minutes
 POLL_S = 0.02
 ATTEMPT_NAME = re.compile(r"attempt-[0-9a-f-]{36}")
-RECORD_NAME = re.compile(r"[\w.]+-[0-9a-f]{10}(-\d+)?\.(done|files)")
+RECORD_NAME = re.compile(r"[\w.]+-[0-9a-f]{10}(-\d+)?\.(done|files|address)")
 
 
 def _remove(path: str) -> None:
@@ -58,6 +58,7 @@ def _release(attempt: Attempt, rank: Member, seals: bool) -> None:
 def _finish_step(attempt: Attempt, ranks: list[Member]) -> None:
     step = ranks[0].step
     is_whole = len(ranks) == ranks[0].size  # otherwise the other nodes might not agree to skip it
+    is_whole &= not ranks[0].is_task  # it may have ended long ago, and its files have changed since
     for rank in outcomes.claim(ranks):
         _release(attempt, rank, seals=is_whole and rank is ranks[0])
         rank.outcome = "finished"

@@ -15,6 +15,7 @@ import itertools
 import os
 
 from reitos.script.job import DONE, FILES, Attempt, Member, read_json, write_json
+from reitos.script.ranks import outcomes
 from reitos.wording import losses
 from reitos.wording.messages import message
 
@@ -35,13 +36,17 @@ class Choice:
         """Records the member under its step."""
         is_rank = member.size > 1 or "TORCHELASTIC_RUN_ID" in os.environ
         if is_rank and member.launcher:
-            member.step = self._choose_for_ranks(member.launcher)
+            self.adopt(member, self._choose_for_ranks(member.launcher))
         else:
-            member.step = self._choose([])
+            self.adopt(member, self._choose([]))
+        self._note_deaths(member)
+
+    def adopt(self, member: Member, step: str) -> None:
+        """Records the member under a step that is already chosen."""
+        member.step = step
         member.name = os.path.basename(member.step) + self._suffix
         member.run_file = f"{member.step}{self._suffix}.resume"
         self._attempt.record(member)
-        self._note_deaths(member)
 
     def _note_deaths(self, member: Member) -> None:
         """What the command writes from now on is not the work of the steps that it has left unfinished."""
@@ -93,6 +98,8 @@ class Choice:
         earlier = self._attempt.member(os.path.basename(step) + self._suffix)
         if earlier and (earlier.outcome == "finished" or earlier.is_running_here()):
             return False
+        if earlier and earlier.is_task and earlier.outcome and outcomes.have_all_succeeded(step):
+            return False  # its savepoints stay until the job succeeds
         if not os.path.exists(step + FILES) or not (earlier or _run_files(step)):
             return True
         changed = self._find_other_input(step, earlier)

@@ -52,6 +52,7 @@ LONG_S = 5  # a shorter step without a savepoint is a helper
 # Libraries start these to describe the machine or the checkout.
 PROBES = re.compile(r"git|uname|file|ldconfig|lscpu|nproc|hostname|which|nvidia-smi|nvcc|rocm-smi|fc-list"
                     r"|lsb_release|gcc|g\+\+|cc|c\+\+|ld|objdump|wandb-core|date|echo|sleep|true")
+FORWARDERS = {"SLURM_STEP_ID", "OMPI_COMM_WORLD_RANK", "PMI_RANK"}  # set by launchers that pass output on
 FACT_OF_USE = {
     Use.READ: READ,
     Use.WRITE: WRITTEN,
@@ -96,7 +97,7 @@ class StepWatch:
         self._uses.start()
 
     def _report_differences(self) -> None:
-        is_forwarded = "SLURM_STEP_ID" in self._attempt.own_variables()  # by the command's srun
+        is_forwarded = not FORWARDERS.isdisjoint(self._attempt.own_variables())
         if not self._attempt.has_stream(1) and not is_forwarded:
             report(message("redirected-output-incomplete"))
         if self._rewritten and continue_options.APPLY not in continue_options.chosen():

@@ -47,11 +47,14 @@ class Place:
     has_private_mirror: bool
 
 
-def find_place(data: str, mirror: str, step: str) -> Place:
+def name_machine() -> str:
     with open("/proc/sys/kernel/random/boot_id") as file:
-        machine = f"{file.read().strip()} {os.uname().nodename}"  # containers share the ID
+        return f"{file.read().strip()} {os.uname().nodename}"  # containers share the ID
+
+
+def find_place(data: str, mirror: str, step: str) -> Place:
     has_private_mirror = os.path.isabs(mirror) and is_private(os.path.realpath(mirror), os.path.realpath(step))
-    return Place(machine, data, mirror, has_private_mirror)
+    return Place(name_machine(), data, mirror, has_private_mirror)
 
 
 @dataclass(frozen=True)

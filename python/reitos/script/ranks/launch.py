@@ -38,7 +38,8 @@ class Job:
     start_over: str = ""  # what to delete so that it does
     launcher: str = "parent"  # or "torchrun", "srun" or "mpirun"
     local_rank: int = -1  # among the ranks of its host; by default, all ranks are on one
-    secret: str = field(default="", repr=False)  # admits a task of srun or mpirun to its store
+    task_port: int = 0  # of task_store.py, under srun and mpirun; `port` is then 0
+    secret: str = field(default="", repr=False)  # admits a task to that store
 
     def __post_init__(self) -> None:
         if self.local_rank < 0:

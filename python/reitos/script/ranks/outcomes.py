@@ -62,17 +62,17 @@ def keep_only(step: str, tokens: Collection[str]) -> None:
                 os.unlink(f"{_folder(step)}/{name}")
 
 
-def _have_all_succeeded(step: str) -> bool:
+def have_all_succeeded(step: str) -> bool:
     return set(_find(step, STARTED)) <= set(_find(step, SUCCEEDED))
 
 
 def claim(ranks: list[Member]) -> list[Member]:
     """Takes a launcher's ranks, which have succeeded. Returns those that it is to release, on any host."""
     step, claimed = ranks[0].step, list(ranks)
-    if not _have_all_succeeded(step):
+    if not have_all_succeeded(step):
         for rank in ranks:
             _mark(step, rank.name + LEFT)
-        if not _have_all_succeeded(step):  # otherwise the last launcher may have missed these marks
+        if not have_all_succeeded(step):  # otherwise the last launcher may have missed these marks
             return []
         claimed = []
     for name in _find(step, LEFT):

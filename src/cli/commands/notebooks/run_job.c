@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
@@ -145,8 +146,11 @@ static int describe_job(const struct cli *c, const struct job *job, struct err *
     fprintf(file, "folder=%s%c", here ? here : "/", 0);
     if (is_on_network(data))
         fprintf(file, "network_data=1%c", 0);
-    if (!cli_given(c, "data")) /* it may not suit the other nodes of `srun` */
+    struct utsname host;
+    if (!cli_given(c, "data") && uname(&host) == 0) { /* it may not suit the job's other nodes */
+        fprintf(file, "data_host=%s%c", host.nodename, 0);
         fprintf(file, "data_node=%s%c", sys.env(NODE) ? sys.env(NODE) : "", 0);
+    }
     if (*c->conf.mirror) {
         bool is_path = strcmp(c->conf.mirror, "none") != 0 && !strstr(c->conf.mirror, "://");
         autofree char *mirror = is_path ? absolute(c->conf.mirror) : xstrdup(c->conf.mirror);

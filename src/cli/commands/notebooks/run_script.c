@@ -55,7 +55,8 @@ bool run_script_is_requested(const struct cli *c)
 int run_script_refuse_launcher(const char *operand, struct err *e)
 {
     const char *program = basename(operand);
-    if (conf_word("python|python3|uv|bash|torchrun|accelerate|deepspeed|mpirun|mpiexec", program))
+    if (conf_word("python|python3|uv|bash|torchrun|accelerate|deepspeed|mpirun|mpiexec|srun",
+                  program))
         return err_set(e, ERR_INVALID, "put a command after --: reitos run --resume -- %s ARGS",
                        program);
     return 0;
