@@ -35,6 +35,7 @@ from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
 from reitos.script.ranks.mirrored import Mirrored
+from reitos.script.ranks.other_channels import OtherChannels
 from reitos.script.ranks.rounds import Rounds
 from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.ranks.store import LauncherStore, Store
@@ -134,7 +135,7 @@ class RankProcess:
         self._awaits_mirror = self._awaits_others = False  # at its end
         if not job.obstacle:
             try:
-                store: Store = LauncherStore(job.host, job.port, job.secret)
+                store: Store = LauncherStore(job.host, job.task_port or job.port, job.secret)
                 if job.folder:
                     store = local_meeting.FileStore(job.folder)
                 if job.spans_hosts:
@@ -318,6 +319,8 @@ class RankProcess:
             cell.protection.stop_saving(self._obstacle)
         else:
             self._timer.schedule(self._tick)
+        if self._job.task_port:
+            cell.capturing.subscribe(OtherChannels(self._stop_saving).check)
 
     def _claim_sigterm(self) -> bool:
         """Returns whether SIGTERM can take a savepoint. The program must have no handler."""
