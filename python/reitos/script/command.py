@@ -164,7 +164,8 @@ def main() -> None:
         if of_cell and step and is_new and step.size == 1:  # nobody has asked for savepoints
             report(message("command-unprotected", why=error))
             _leave_to_python(script)
-        if step is None or step.size == 1 or launch.is_first_to_refuse(step):
+        launched = run.ranks.job if run and run.ranks else None
+        if step is None or step.size == 1 or launch.is_first_to_refuse(step, launched):
             if of_cell:
                 report(message("run-refused", why=error))
             else:

@@ -8,6 +8,7 @@ import json
 import os
 from dataclasses import dataclass, field
 
+from reitos import script
 from reitos.script import Refused, run_file
 from reitos.script.job import Attempt
 from reitos.script.step import Step
@@ -99,8 +100,10 @@ def require_same_size(step: str, size: int, own: run_file.RunFile) -> None:
         raise Refused(describe_other_size(len(others), size, intact, os.path.relpath(step) + suffix))
 
 
-def is_first_to_refuse(step: Step) -> bool:
+def is_first_to_refuse(step: Step, job: Job | None) -> bool:
     """One rank says why, however often the launcher restarts them."""
+    if job and job.task_port:  # each task may have an attempt of its own
+        return script.is_news("refused")
     try:
         return Attempt(step.attempt).is_first(f"{os.path.basename(step.path)}.refused")
     except OSError:
