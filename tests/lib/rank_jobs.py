@@ -14,6 +14,12 @@ from cli import BUILD, Cli
 from cuda_double import ML_PYTHON
 from waiting import scaled
 
+# It precedes HEADER under srun or mpirun, as in programs that are written for those.
+RANK_FROM_TASK = '''
+import os
+for name in os.environ.keys() & {"SLURM_PROCID", "PMI_RANK", "OMPI_COMM_WORLD_RANK"}:
+    os.environ.update(RANK=os.environ[name], WORLD_SIZE="3")
+'''
 HEADER = '''
 import os, zlib, torch, torch.distributed as dist, rank_cues
 from torch import nn

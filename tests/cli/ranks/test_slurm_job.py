@@ -1,24 +1,26 @@
 """A job on two nodes of Debian's Slurm passes two time limits, as docs/guides/distributed.md describes it."""
 
 import os
+import re
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 from cli import BUILD
 from hpc import needs_slurm
-from rank_jobs import DDP, HEADER
+from rank_jobs import DDP, HEADER, RANK_FROM_TASK
 from slurm import Slurm
 from waiting import scaled, wait_until
 
 pytestmark = [pytest.mark.extended, needs_slurm, pytest.mark.timeout(1800)]
 
-# In place of rank_cues.py: the first two attempts get no further than their fourth step before SIGTERM.
+# In place of rank_cues.py: while .cache/.hold exists, an attempt waits for SIGTERM in its fourth step.
 CUES = '''
 import os, time
 
 def step(saves):
-    if int(os.environ.get("SLURM_RESTART_COUNT", 0)) == 2 or "SLURM_JOB_ID" not in os.environ:
+    if not os.path.exists(".cache/.hold"):
         return
     from reitos.autosave import service
     from reitos.kernel import kernel
@@ -42,6 +44,7 @@ COMMAND &
 wait $!
 '''
 REITOS = 'reitos run --resume --mirror "$HOME/savepoints" --'
+MANUAL = Path(__file__).parents[3] / "docs/guides/distributed.md"
 
 
 @pytest.fixture
@@ -56,48 +59,111 @@ def slurm(job):
         cluster.close()
 
 
+class Batch:
+    """Trains under plain torchrun, and then through job.sh. Each interruption also wipes the nodes' disks."""
+
+    def __init__(self, job, slurm, script):
+        self.job, self.slurm = job, slurm
+        self.printed = job.work / "slurm-all.out"
+        self.hold = job.work / ".cache/.hold"
+        (job.home / "site-packages/rank_cues.py").write_text(CUES)
+        (job.work / "train.py").write_text(f"{script}train(os.environ['FOLDER'])\n"
+                                           "dist.destroy_process_group()\n")
+        for folder in "plain", "run":
+            (job.work / folder).mkdir()
+        self.env = dict(job.env, **slurm.env, PYTHON=str(job.python), PORT=str(job.port), FOLDER="run",
+                        PATH=f"{BUILD}:{job.python.parent}:{os.environ['PATH']}")
+        subprocess.run([job.python, *job.torchrun(), "train.py"], cwd=job.work,
+                       env=dict(self.env, FOLDER="plain"), check=True, timeout=scaled(600))
+        self.hold.touch()
+
+    def log(self):
+        return (self.printed.read_text() if self.printed.exists() else "") + self.slurm.log()
+
+    def submit(self, *options):
+        self.number = subprocess.check_output(["sbatch", "--parsable", "-o", self.printed, *options, "job.sh"],
+                                              cwd=self.job.work, text=True, env=self.env).strip()
+
+    def await_ranks(self):
+        """Returns the node of each, once they wait for SIGTERM."""
+        waiting = self.job.work / ".cache/.waiting"
+
+        def are_waiting():
+            assert self.slurm.jobs(), self.log()
+            return waiting.exists() and waiting.read_text().count("\n") == 3
+
+        wait_until(are_waiting, "the ranks", scaled(300), self.log, interval=0.5)
+        nodes = [line.split()[1] for line in sorted(waiting.read_text().splitlines())]
+        waiting.unlink()
+        return nodes
+
+    def await_jobs(self, jobs):
+        wait_until(lambda: self.slurm.jobs() == jobs, f"the queue {jobs}", scaled(300), self.log, interval=0.5)
+        for node in self.slurm.names:
+            shutil.rmtree(self.job.home / node)
+            (self.job.home / node).mkdir(0o700)
+
+    def pass_time_limit(self):
+        ask = self.slurm.ask
+        elapsed = ask("squeue", "-h", "-j", self.number, "-o", "%M")
+        ask("scontrol", "update", f"JobId={self.number}", f"TimeLimit={int(elapsed.split(':')[0]) + 2}")
+        self.await_jobs({self.number: "PENDING"})
+        # Slurm would wait two minutes. In the second of the requeue, slurmd still rejects the job.
+        ask("scontrol", "update", f"JobId={self.number}", "TimeLimit=60", "StartTime=now+3")
+
+    def assert_undisturbed(self, steps, stops):
+        self.await_jobs({})
+        output = self.printed.read_text()
+        print(self.log())
+        assert "weights2" in self.job.results("run") and self.job.results("run") == self.job.results("plain")
+        assert [output.count(f"step {step} of") for step in range(steps)] == [3] * steps
+        notices = [line.split(" at ")[0] for line in output.splitlines() if line.startswith("reitos")]
+        notices = [line for line in notices if "by one launcher" not in line]  # its files are on a local disk
+        assert notices == ["reitos: The same command continues", "reitos: Continuing"] * stops
+        assert not list(self.job.work.glob("*.resume*"))
+
+
 @pytest.mark.parametrize("command", [f'srun --kill-on-bad-exit bash node.sh {REITOS} "$PYTHON"',
                                      f'{REITOS} srun bash node.sh "$PYTHON"'], ids=["in-srun", "around-srun"])
 def test_ranks_swap_nodes_at_two_time_limits(job, slurm, command):
-    (job.home / "site-packages/rank_cues.py").write_text(CUES)
-    (job.work / "train.py").write_text(f"{HEADER}EPOCHS = 3{DDP}train(os.environ['FOLDER'])\n"
-                                       "dist.destroy_process_group()\n")
     (job.work / "node.sh").write_text(NODE)
     (job.work / "job.sh").write_text(BATCH.replace("COMMAND", command))
-    for folder in "plain", "run":
-        (job.work / folder).mkdir()
-    env = dict(job.env, **slurm.env, PYTHON=str(job.python), PORT=str(job.port),
-               PATH=f"{BUILD}:{os.environ['PATH']}")
-    subprocess.run([job.python, *job.torchrun(), "train.py"], cwd=job.work, env=dict(env, FOLDER="plain"),
-                   check=True, timeout=scaled(600))
-    number = subprocess.check_output(["sbatch", "--parsable", "job.sh"], cwd=job.work, text=True,
-                                     env=dict(env, FOLDER="run")).strip()
-    waiting, placements = job.work / ".cache/.waiting", []
-    printed = job.work / f"slurm-{number}.out"
+    batch = Batch(job, slurm, f"{HEADER}EPOCHS = 3{DDP}")
+    batch.submit()
+    assert batch.await_ranks() == ["s0", "s0", "s1"]
+    batch.pass_time_limit()
+    assert batch.await_ranks() == ["s1", "s1", "s0"]
+    batch.hold.unlink()
+    batch.pass_time_limit()
+    batch.assert_undisturbed(steps=12, stops=2)
 
-    def are_ranks_waiting():
-        assert slurm.jobs(), printed.read_text() + slurm.log()
-        return waiting.exists() and waiting.read_text().count("\n") == 3
 
+@pytest.mark.parametrize("start", ["srun reitos run --resume --", "reitos run --resume -- srun"],
+                         ids=["in-srun", "around-srun"])
+def test_tasks_pass_two_time_limits_and_scancel(job, slurm, start):
+    """The manual's script has no option for the store. network_fs.so is a double of a network home."""
+    script = re.search(r"## srun and mpirun.*?```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+    for old, new in ("srun reitos run --resume --", start), ("$(hostname)", "127.0.0.1"), ("29500", "$PORT"):
+        assert old in script
+        script = script.replace(old, new)
+    (job.work / "job.sh").write_text(script)
+    home = job.home / "network"
+    home.mkdir()
+    job.work = job.work.rename(home / "work")
+    job.env["HOME"] = str(home)
+    del job.env["REITOS_DATA"]
+    for node in slurm.names:
+        (job.home / node).mkdir(0o700)
+        slurm.set_environment(node, {"LD_PRELOAD": BUILD / "tests/network_fs.so", "NETWORK_FS": home,
+                                     "REITOS_SCRATCH": job.home / node})
+    batch = Batch(job, slurm, f"{RANK_FROM_TASK}{HEADER}EPOCHS = 4{DDP}")
+    batch.submit("--ntasks=3")
     for _ in range(2):
-        wait_until(are_ranks_waiting, "the ranks", scaled(300), slurm.log, interval=0.5)
-        placements.append(sorted(waiting.read_text().splitlines()))
-        waiting.unlink()
-        elapsed = slurm.ask("squeue", "-h", "-j", number, "-o", "%M")
-        slurm.ask("scontrol", "update", f"JobId={number}", f"TimeLimit={int(elapsed.split(':')[0]) + 2}")
-        wait_until(lambda: slurm.jobs() == {number: "PENDING"}, "the requeue", scaled(300), slurm.log)
-        for node in slurm.names:
-            shutil.rmtree(job.home / node)
-        # Slurm would wait two minutes. In the second of the requeue, slurmd still rejects the job.
-        slurm.ask("scontrol", "update", f"JobId={number}", "TimeLimit=60", "StartTime=now+3")
-    wait_until(lambda: not slurm.jobs(), "the job's end", scaled(300), slurm.log)
-
-    output = printed.read_text()
-    print(output, slurm.log())
-    assert placements == [["0 s0", "1 s0", "2 s1"], ["0 s1", "1 s1", "2 s0"]]
-    assert "weights2" in job.results("run") and job.results("run") == job.results("plain")
-    assert [output.count(f"step {step} of") for step in range(12)] == [3] * 12
-    notices = [line.split(" at ")[0] for line in output.splitlines() if line.startswith("reitos")]
-    notices = [line for line in notices if "by one launcher" not in line]  # its files are on a local disk
-    assert notices == ["reitos: The same command continues", "reitos: Continuing"] * 2
-    assert not list(job.work.glob("*.resume*"))
+        assert batch.await_ranks() == ["s0", "s0", "s1"]
+        batch.pass_time_limit()
+    batch.await_ranks()
+    slurm.ask("scancel", batch.number)
+    batch.await_jobs({})
+    batch.hold.unlink()
+    batch.submit("--ntasks=3")
+    batch.assert_undisturbed(steps=16, stops=3)

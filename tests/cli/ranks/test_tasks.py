@@ -1,0 +1,227 @@
+"""Tasks of srun and mpirun are ranks. SRUN is a mock of srun; test_slurm_job.py has the real one."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+from cli import BUILD, PYTHON
+from rank_jobs import DDP, RANK_FROM_TASK
+from waiting import scaled
+
+sys.path.insert(0, str(BUILD / "python"))
+from reitos.script.ranks import tasks
+from reitos.script.ranks.store import LauncherStore
+from reitos.wording.messages import message
+
+SRUN = '''#!/bin/bash
+export SLURM_STEP_NUM_TASKS=${TASKS:-2} SLURM_STEP_ID=$$ SLURM_JOB_ID=4815$$ SLURM_NNODES=1 SLURM_NODEID=0
+export SLURM_NTASKS=$SLURM_STEP_NUM_TASKS SLURM_STEP_TASKS_PER_NODE=$SLURM_STEP_NUM_TASKS
+for (( task = 0; task < SLURM_NTASKS; task++ )); do
+    SLURM_PROCID=$task SLURM_LOCALID=$task "$@" &
+    pids+=($!)
+done
+for pid in "${pids[@]}"; do wait $pid || status=$?; done
+exit ${status:-0}
+'''
+# Independent tasks of different lengths. With .cache/stop, each gets SIGTERM in step 2.
+COUNT = '''
+import os, sys, time
+
+def stop():
+    from reitos.autosave import service
+    os.system(f"kill {os.getpid()}")
+    list(iter(lambda: time.sleep(0.01) or service._active.schedule.urgent, True))
+
+task = int(sys.argv[1])
+for step in range(5 + task):
+    with open(f"log{task}", "a") as log:
+        print(step, file=log)
+    os.write(1, f"{task}:{step}\\n".encode())
+    if step == 2 and os.path.exists(".cache/stop"):
+        stop()
+        while os.path.exists(".cache/stop"):
+            time.sleep(0.01)
+'''
+LIGHTNING = '''
+import lightning
+
+class Model(lightning.LightningModule):
+    def __init__(self, folder):
+        super().__init__()
+        self.net, self.folder = make_net(), folder
+
+    def training_step(self, batch):
+        return (self.net(batch[0]) - batch[1]).square().mean()
+
+    def on_train_batch_end(self, outputs, *_):
+        record(self.folder, self.global_step - 1, outputs["loss"])
+
+    def configure_optimizers(self):
+        return torch.optim.AdamW(self.parameters(), 0.01)
+
+def train(folder):
+    model = Model(folder)
+    trainer = lightning.Trainer(max_epochs=2, accelerator="cpu", devices=3, strategy="ddp", logger=False,
+                                enable_checkpointing=False, enable_progress_bar=False)
+    assert type(trainer.strategy.cluster_environment).__name__ == "SLURMEnvironment"
+    trainer.fit(model, DataLoader(make_data(4), 8))
+    finish(folder, model.net)
+'''
+TASK_0 = '''
+import json, sys
+from reitos.script.ranks import roll_call, tasks
+print(json.dumps(roll_call._start_store(tasks.Task("srun", 0, 2, 0, True, "1"))))
+sys.stdin.read()
+'''
+RUN = "reitos run --resume --"
+MPICH = "mpiexec.mpich -launcher fork -hosts 127.0.0.1 -iface lo"
+OPEN_MPI = "mpirun.openmpi --allow-run-as-root --oversubscribe --bind-to none --mca oob_tcp_if_include lo"
+STEP = {"SLURM_STEP_NUM_TASKS": "4", "SLURM_PROCID": "3", "SLURM_LOCALID": "1"}
+
+
+@pytest.fixture
+def shell(job):
+    """Returns a function that runs a command line to its end."""
+    (job.work / "srun").write_text(SRUN)
+    (job.work / "srun").chmod(0o755)
+    (job.work / "count.py").write_text(COUNT)
+    (job.work / "task.sh").write_text(f"export SHARD=$SLURM_PROCID\nexec {PYTHON} count.py $SLURM_PROCID")
+    job.env.update(PATH=f"{BUILD}:{os.environ['PATH']}", REITOS_STOP_TIMEOUT="600", REITOS_TASKS_TIMEOUT="600")
+
+    def run(command):
+        done = subprocess.run(["bash", "-c", command], cwd=job.work, env=job.env, stdin=subprocess.DEVNULL,
+                              capture_output=True, text=True, timeout=scaled(900), check=False)
+        done.out = done.stdout
+        done.notices = [line for line in done.stderr.splitlines() if line.startswith("reitos")]
+        print(done.stdout, done.stderr)
+        return done
+
+    return run
+
+
+def require(command):
+    for program in {"mpiexec.mpich", "mpirun.openmpi"}.intersection(command.split()):
+        if not shutil.which(program):
+            pytest.skip(f"needs {program}")
+
+
+def stop_at_step_2(job, shell, command):
+    (job.work / ".cache/stop").touch()
+    done = shell(command)
+    (job.work / ".cache/stop").unlink()
+    assert sorted(done.out.split()) == [f"{task}:{step}" for task in range(2) for step in range(3)]
+
+
+@pytest.mark.parametrize(("variables", "expected"), [
+    ({"SLURM_NTASKS": "4", "SLURM_PROCID": "0"}, None),  # the batch script
+    (STEP, ("srun", 3, 4, 1)),
+    (STEP | {"WORLD_SIZE": "4"}, ("srun", 3, 4, 1)),
+    (STEP | {"WORLD_SIZE": "4", "RANK": "3", "PMI_SIZE": "4", "PMI_RANK": "3"}, ("srun", 3, 4, 1)),
+    (STEP | {"WORLD_SIZE": "4", "RANK": "3", "TORCHELASTIC_RUN_ID": "none"}, None),
+    (STEP | {"WORLD_SIZE": "8", "RANK": "7"}, None),
+    (STEP | {"SLURM_PTY_PORT": "1"}, None),
+    (STEP | {"SLURM_PROCID": "x"}, None),
+    (STEP | {"OMPI_COMM_WORLD_SIZE": "1", "OMPI_COMM_WORLD_RANK": "0"}, None),
+    (STEP | {"PMI_SIZE": "8", "PMI_RANK": "6", "MPI_LOCALNRANKS": "2", "MPI_LOCALRANKID": "0"},
+     ("mpirun", 6, 8, 0)),
+])
+def test_the_innermost_launcher_counts(monkeypatch, variables, expected):
+    monkeypatch.setattr(os, "environ", dict(variables))
+    task = tasks.find()
+    assert (task and (task.launcher, task.rank, task.size, task.local_rank)) == expected
+
+
+def test_the_store_admits_only_its_own_attempt():
+    with subprocess.Popen([PYTHON, "-uc", TASK_0], cwd=BUILD / "python", stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE) as owner:
+        address = json.loads(owner.stdout.readline())
+        with pytest.raises(ConnectionError):
+            LauncherStore("127.0.0.1", address["port"], "0" * 32).swap("key", b"", b"old")
+        store = LauncherStore("127.0.0.1", address["port"], address["secret"])
+        assert store.swap("key", b"", b"new") == b"new"
+        store.close()
+
+
+@pytest.mark.parametrize("command", [f"./srun {RUN} bash task.sh",
+                                     pytest.param(f"{RUN} ./srun bash task.sh", marks=pytest.mark.extended)],
+                         ids=["inside", "around"])
+def test_tasks_continue_together(job, shell, command):
+    stop_at_step_2(job, shell, command)
+    done = shell(command)
+    assert done.returncode == 0 and len(done.notices) == 1
+    assert sorted(done.out.split()) == ["0:3", "0:4", "1:3", "1:4", "1:5"]
+    assert (job.work / "log1").read_text().split() == list("012345")
+    assert not list(job.work.glob("*.resume*"))
+
+
+@pytest.mark.extended
+def test_saved_tasks_are_refused_unless_all_return(job, shell):
+    stop_at_step_2(job, shell, f"./srun {RUN} bash task.sh")
+    for start in ("TASKS=3 ./srun", "TASKS=1 ./srun",
+                  "REITOS_TASKS_TIMEOUT=1 SLURM_STEP_NUM_TASKS=2 SLURM_STEP_TASKS_PER_NODE=2 SLURM_PROCID=0"):
+        done = shell(f"{start} {RUN} bash task.sh")
+        assert (done.returncode, done.out, len(done.notices)) == (2, "", 1)
+    assert len(shell(f"./srun {RUN} bash task.sh").out.split()) == 5
+    assert not list(job.work.glob("*.resume*"))
+
+
+@pytest.mark.extended
+def test_a_command_that_has_succeeded_starts_again_from_its_beginning(job, shell):
+    (job.work / "job.sh").write_text("./srun bash task.sh && ./srun bash task.sh")
+    stop_at_step_2(job, shell, f"{RUN} bash job.sh")
+    assert shell(f"{RUN} bash job.sh").returncode == 0
+    assert (job.work / "log0").read_text().split() == list("01234" * 2)
+    assert not list(job.work.glob("*.resume*"))
+
+
+@pytest.mark.parametrize(("script", "why"), [
+    ("names=(a b); python hello.py ${names[SLURM_PROCID]}; (( SLURM_PROCID )) || python hello.py",
+     message("task-differs", task=1)),
+    pytest.param("(( SLURM_PROCID )) || for _ in 1 2 3; do REITOS_TASKS_TIMEOUT=1 python hello.py; done",
+                 message("task-absent", task=1), marks=pytest.mark.extended),
+], ids=["different", "absent"])
+def test_tasks_that_do_not_meet_run_with_one_notice(job, shell, script, why):
+    (job.work / "hello.py").write_text("print('hello')")
+    (job.work / "task.sh").write_text(script.replace("python", str(PYTHON)))
+    done = shell(f"{RUN} ./srun bash task.sh")
+    assert done.returncode == 0 and done.out.count("hello") == 3
+    assert len(done.notices) == 1 and why in done.notices[0]
+    assert not list(job.work.glob("*.resume*"))
+
+
+@pytest.mark.extended
+def test_tasks_that_use_mpi_run_with_one_notice(job, shell):
+    require(MPICH)
+    (job.work / "native.py").write_text('''
+import ctypes, time
+from reitos.autosave import service
+ctypes.CDLL("libmpich.so.12").MPI_Init(None, None)
+service._active.schedule.expire()
+while not service._active.ranks._obstacle:
+    time.sleep(0.01)
+ctypes.CDLL("libmpich.so.12").MPI_Finalize()
+''')
+    done = shell(f"{RUN} {MPICH} -n 2 {PYTHON} native.py")
+    assert done.returncode == 0
+    assert len(done.notices) == 1 and message("tasks-use-mpi") in done.notices[0]
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("command", "body"), [
+    (f"{RUN} {MPICH} -n 3", f"EPOCHS = 2{DDP}"),
+    (f"{OPEN_MPI} -n 3 {RUN}", f"EPOCHS = 2{DDP}"),
+    (f"{RUN} env TASKS=3 ./srun", LIGHTNING),
+], ids=["mpich", "open-mpi", "lightning"])
+def test_training_continues_after_a_kill(job, shell, command, body):
+    require(command)
+    job.write(body, [[["rank", 1, "step", 7]]])
+    script = job.work / "train.py"
+    script.write_text(RANK_FROM_TASK + script.read_text())
+    job.env.update(MASTER_ADDR="127.0.0.1", MASTER_PORT=str(job.port), TORCHELASTIC_RESTART_COUNT="0")
+    launches = [shell(f"FIRST_ATTEMPT={attempt} {command} {job.python} train.py") for attempt in range(2)]
+    assert job.kills() == [["0", "rank", "step"]]
+    job.assert_undisturbed(*launches)
