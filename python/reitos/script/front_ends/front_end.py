@@ -116,6 +116,9 @@ class FrontEnd:
 
     def admit(self, launcher: str) -> bool:
         """Prepares for a launcher's start. Returns whether it is to be part of the job."""
+        ranks = self._run.ranks
+        if ranks and ranks.job.launcher in ("torchrun", "parent") and not ranks.job.obstacle:
+            return False  # its children inherit its rank
         if self._step is None or not self._step.member:
             self._warn(launcher, message("launcher-needs-job"))
             return False
@@ -220,8 +223,12 @@ class FrontEnd:
         with self._keeper.files.unobserved():
             records = [job.read_json(member.run_file) for member in self._launched()]
         self._keys = [record["reitos_run"] for record in records if record]
-        if self._keys and self.leave_queue:
+        if not self._keys:
+            return
+        if self.leave_queue:
             self.leave_queue()
+        if self._run.ranks and not self._run.has_saved():  # srun has started a front end on each node
+            self._run.ranks.leave()
 
     def _is_reading(self) -> bool:
         return any(child.is_running_here() for pid, child in list(self._children.items()) if pid in self._piped)
