@@ -163,7 +163,6 @@ void loan_begin_suspension(struct loan *loan)
     struct loan_status *s = status_of_grant(loan);
     assert(!s->preempting && !s->suspending);
     s->suspending = true;
-    s->suspension_failed = false;
 }
 
 void loan_fail_suspension(struct loan *loan)

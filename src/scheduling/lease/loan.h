@@ -48,7 +48,7 @@ struct loan_status {
     bool has_offer;
     struct sched_suspension offer; /* the latest, also after it was withdrawn */
     bool suspending;               /* its run is to save and end; comes with LOAN_WANTED */
-    bool suspension_failed;        /* the last such request of this grant has failed */
+    bool suspension_failed;        /* such a request of this grant has failed */
     bool stepped_aside;            /* from suspension_done() until the grant ends */
     bool returning;       /* from suspension_done() until the next offer, or suspension_forget() */
     uint32_t least_share; /* see sched_least_share() */

@@ -17,6 +17,7 @@
 #define RELEASE_TIMEOUT_MAX_S 86400
 #define RELEASE_US_PER_GIB SCHED_SECOND
 #define WANTED_AGAIN_US (10 * SCHED_SECOND) /* until a demand is repeated */
+#define LONG_RUN_US (120 * SCHED_SECOND)
 #define OVERDUE_US (5 * SCHED_SECOND)       /* an estimate that is this late is no longer shown */
 
 static bool is_growing(const struct loan *loan)
@@ -271,11 +272,17 @@ static void describe_expected_wait(const struct lend *l, const struct loan *loan
         buf_add(text, " Starts in about %lld s.", seconds <= 5 ? 5 : (seconds + 5) / 10 * 10);
 }
 
-/* Other users read this, so it does not say why a run could not step aside. */
-static void describe_suspensions(const struct lend *l, const struct loan *loan, struct buf *text)
+/* What is true of any of the runs that hold the resources of a request. */
+struct holders {
+    bool saves;  /* in order to step aside */
+    bool failed; /* to do so */
+    bool stays;  /* it has run for long, and makes no offer */
+};
+
+static struct holders examine_holders(const struct lend *l, const struct loan *loan)
 {
     uint64_t useful = useful_devices(l, loan);
-    bool saves = false, failed = false;
+    struct holders found = {0};
     list_foreach(it, &local_backend(l)->records)
     {
         const struct loan *other = container_of(it, struct local_loan, link)->loan;
@@ -283,13 +290,26 @@ static void describe_suspensions(const struct lend *l, const struct loan *loan, 
             (loan->need.cores && other->need.cores) || (loan->need.memory && other->need.memory);
         if (other == loan || !(shares_host || loan_occupied(other) & useful))
             continue;
-        saves |= loan_status(other)->suspending;
-        failed |= loan_status(other)->suspension_failed;
+        const struct loan_status *s = loan_status(other);
+        bool is_long = s->since_us && sys.mono_us() - s->since_us >= LONG_RUN_US;
+        found.saves |= s->suspending;
+        found.failed |= s->suspension_failed;
+        found.stays |= is_long && !s->has_offer && !s->preempting && !s->returning;
     }
-    if (saves)
+    return found;
+}
+
+/* Other users read this, so it does not say why a run could not step aside. */
+static void describe_suspensions(const struct lend *l, const struct loan *loan,
+                                 struct holders holders, struct buf *text)
+{
+    bool is_new = loan_state(loan) == LOAN_WAITS && !loan_status(loan)->returning;
+    if (holders.saves)
         buf_add(text, "\nA long run is saving its work to step aside.");
-    else if (failed)
+    else if (holders.failed)
         buf_add(text, "\nA long run could not step aside, and keeps running for now.");
+    else if (holders.stays && is_new && local_expected_wait_s(l, loan) < 0)
+        buf_add(text, "\nA long run cannot step aside now, so the wait may last until it ends.");
 }
 
 char *local_describe_wait(struct lend *l, const struct loan *loan)
@@ -308,11 +328,13 @@ char *local_describe_wait(struct lend *l, const struct loan *loan)
     if (loan_state(loan) == LOAN_STOPPED && loan_pid(loan))
         buf_add(&text, "Paused so that other cells can run. ");
     buf_add(&text, "Waiting for %s (position %u in the queue).", need, lend_place(l, loan) + 1);
-    describe_expected_wait(l, loan, &text);
+    struct holders holders = examine_holders(l, loan);
+    if (!holders.failed) /* the estimate assumes that the next attempt succeeds */
+        describe_expected_wait(l, loan, &text);
     for (uint64_t rest = residency_is_shared(l) ? useful_devices(l, loan) : 0; rest;
          rest &= rest - 1)
         describe_device(l, loan, rest & -rest, &text);
-    describe_suspensions(l, loan, &text);
+    describe_suspensions(l, loan, holders, &text);
     if (*local_why_barred(l, loan))
         buf_add(&text, "\n%s", local_why_barred(l, loan));
     describe_obstacles(l, useful_devices(l, loan), &text);

@@ -180,9 +180,10 @@ static void test_notices_and_status_follow_each_step(void **state)
         AWAIT(notice_has("Starts in about 5 s.") && notice_has("is saving") && status_is("saving"));
         suspension_failed(lend, &run);
         AWAIT(notice_has("could not step aside") && status_is("failed"));
-        assert_true(notice_has("Starts in about 30 s."));
+        assert_false(notice_has("Starts in"));
         assert_true(loan_granted(&run));
-        AWAIT(loan_status(&run)->suspending);
+        AWAIT(loan_status(&run)->suspending && notice_has("is saving"));
+        assert_false(notice_has("Starts in"));
         step_aside();
         ask(&run);
         AWAIT(loan_granted(&cell) && status_is("queued"));
@@ -190,6 +191,21 @@ static void test_notices_and_status_follow_each_step(void **state)
         AWAIT(status_is(""));
         finish();
     }
+}
+
+static void test_the_notice_says_that_a_long_run_cannot_step_aside(void **state)
+{
+    (void)state;
+    contend(NULL);
+    suspension_failed(lend, &run);
+    lend_end(lend, &cell);
+    lend_end(lend, &run);
+    ask(&run);
+    AWAIT(loan_granted(&run));
+    suspension_offer(lend, &run, NULL);
+    ask(&cell);
+    AWAIT(notice_has("cannot step aside"));
+    finish();
 }
 
 static void test_the_broker_revokes_nothing_from_a_run_that_is_late(void **state)
@@ -267,6 +283,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_notices_and_status_follow_each_step),
+        cmocka_unit_test(test_the_notice_says_that_a_long_run_cannot_step_aside),
         cmocka_unit_test(test_the_broker_revokes_nothing_from_a_run_that_is_late),
         cmocka_unit_test(test_seeded_faults_lose_no_lease),
     };
