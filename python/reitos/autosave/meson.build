@@ -35,6 +35,7 @@ autosave_files = files(
   'savepoints.py',
   'schedule.py',
   'service.py',
+  'shown_warnings.py',
   'spared_work.py',
   'transcript.py',
   'verdict.py',

@@ -70,6 +70,7 @@ class Preemption:
         self._loss: str | None = None  # what the last check has found
         self._is_barred = bool(cell.execution.continued_from) and verdict.stored.read(self._bar) is not None
         self._is_complete = False  # the last savepoint has compared every variable, as a request requires
+        self._is_returning = False  # from on_return() until confirm_return()
         self._is_closed = False
 
     # ---- the offer ----
@@ -148,6 +149,7 @@ class Preemption:
 
     def on_savepoint(self, position: Position, started: float, was_requested: bool) -> None:
         """Updates the cost, and looks for losses if that matters. For the main thread."""
+        self.confirm_return()
         self._is_complete = was_requested
         now = time.monotonic()
         writing_s = now - started  # assumed to take as long as the capture
@@ -261,17 +263,18 @@ class Preemption:
         self._restart_s = restart_s
         self._cell.protection.rehearsals.trust_inherited()
         self._is_barred = False
+        self._is_returning = True
+
+    def confirm_return(self) -> None:
+        """Removes the bar that the host has stored before the load. Until then, any crash or error leaves it.
+
+        The next savepoint calls this. So does the host, if the run ends without an error.
+        """
+        if not self._is_returning:
+            return
+        self._is_returning = False
         with self._cell.files.unobserved():
             verdict.stored.remove(self._bar)
-
-    def on_failed_return(self) -> None:
-        """Keeps the run from stepping aside again, also after the user has continued it."""
-        self._is_barred = True
-        try:
-            with self._cell.files.unobserved():
-                bar(self._cell.execution.key)
-        except OSError as error:
-            self._cell.notices.log(f"cannot record that the run must not step aside again: {error}")
 
 
 def bar_name(key: str) -> str:
@@ -280,5 +283,5 @@ def bar_name(key: str) -> str:
 
 
 def bar(key: str) -> None:
-    """Stores that verdict. A host may do so before it loads, in case the load crashes. Raises OSError."""
+    """Stores that verdict. A host does so before it loads, in case the load crashes. Raises OSError."""
     verdict.stored.write(bar_name(key), verdict.Verdict(verdict.FAILED, message("stay-after-failure")))

@@ -69,6 +69,7 @@ class KernelKeeper(Keeper):
         if self.link.refused:
             return
         if self.recovery.state.pending:
+            self.recovery.expects_return = self.status_file.expects_return
             self.recovery.restore(self.autosave.savepoints)
         if not self.link.welcomed:
             self.link.lose("the daemon does not answer")

@@ -16,7 +16,9 @@ kernel_files = files(
   'pause_request.py',
   'resume.py',
   'status_file.py',
+  'native_readers.py',
   'stepping_aside.py',
+  'timed_cells.py',
   'unfinished.py',
   'used_paths.py',
 )

@@ -4,8 +4,8 @@ The kernel reports each change of the cell's offer. When the shim asks, the cell
 ticket after its last output, and waits to be killed. The next process gets the same request with that ticket,
 continues under the same execution count, and reports when the cell's code runs again.
 
-A request that the cell declines is reported too. An execution is barred from stepping aside while its savepoint
-loads, so the bar stays if the load fails or crashes.
+A request that the cell declines is reported too. A bar on stepping aside is stored from the load until the next
+savepoint, so it stays if the return fails or crashes.
 """
 
 from __future__ import annotations
@@ -15,11 +15,12 @@ import time
 from dataclasses import replace
 from typing import Any
 
-from reitos.autosave import preemption
+from reitos.autosave import preemption, shown_warnings
 from reitos.autosave.continued_output import read_preemption_ticket
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.service import Autosaver
 from reitos.autosave.transcript import Transcript
+from reitos.kernel import timed_cells
 from reitos.kernel.status_file import StatusFile
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.host import Host
@@ -63,6 +64,7 @@ class SteppingAside:
         self._cell: RunningCell | None = None
         self._is_in_cluster = False
         self._clears = 0  # of the cell's output, when it returned
+        self._starts: timed_cells.EarlierStarts | None = None
 
     def _report(self, request_id: str, **fields: object) -> None:
         """Sends a message to the shim. For any thread."""
@@ -84,6 +86,7 @@ class SteppingAside:
             return
         self._autosave.savepoints.files.may_have_run_on = False
         self._reuse_count(self._ticket["count"])
+        shown_warnings.omit(self._ticket.get("warnings", []))
         try:
             with self._autosave.savepoints.files.unobserved():
                 preemption.bar(self._ticket["execution"])
@@ -117,6 +120,9 @@ class SteppingAside:
         if self._ticket:
             self._status_file.expects_return = False
             cell.preemption.on_return(time.process_time())  # the shim replaces it with the elapsed time
+            shown_warnings.mark_logged(self._ticket.get("logged", []))
+            if starts := self._ticket.get("timed"):
+                self._starts = timed_cells.EarlierStarts(starts)
             cell.schedule.restart(self._ticket["cost"])
             self._clears = self._transcript.count_clears()
             self._host.timer.schedule(functools.partial(self._await_entry, cell, request_id, ENTRY_S))
@@ -126,13 +132,16 @@ class SteppingAside:
             return
         cell = self._cell
         self._cell = None
+        if self._starts:
+            self._starts.close()
+            self._starts = None
         if self._status_file.expects_return:  # the cell has not continued
             self._status_file.expects_return = False
             self._status_file.publish()
         if cell is None or result is None or not self._ticket:
             return
-        if isinstance(result.error_in_exec, Exception) and not cell.execution.has_progressed:
-            cell.preemption.on_failed_return()
+        if not isinstance(result.error_in_exec, Exception):
+            cell.preemption.confirm_return()
 
     def _await_entry(self, cell: RunningCell, request_id: str, remaining_s: float) -> None:
         """Reports the return once the cell's frames can handle an interrupt. For the timer's thread."""
@@ -166,16 +175,21 @@ class SteppingAside:
         else:
             cell.preemption.withdraw()
 
-    def _list_paths(self, cell: RunningCell) -> list[str] | None:
-        """Returns the paths that another node must have, or None if the cell is to stay on this one."""
+    def _describe_files(self, cell: RunningCell) -> dict[str, object]:
+        """Returns the ticket's `paths`, which another node must have. Without them, the cell stays here."""
         if not self._is_in_cluster:
-            return None
-        from reitos.kernel import used_paths
+            return {}
+        if self._ticket.get("reads_natively"):
+            return {"reads_natively": True}
+        from reitos.kernel import native_readers, used_paths
         try:
-            return used_paths.find(cell, self._ticket.get("paths") or ())
+            if name := native_readers.find(cell):
+                self._idle.notices.log(f"the cell stays on this node, because {name} may read files unseen")
+                return {"reads_natively": True}
+            return {"paths": used_paths.find(cell, self._ticket.get("paths") or ())}
         except Exception:
             self._idle.notices.log_error("cannot list the cell's files")
-            return None
+            return {}
 
     def _on_savepoint(self, cell: RunningCell) -> None:
         if not cell.preemption.is_requested:
@@ -191,4 +205,5 @@ class SteppingAside:
             "preemptions": self._ticket.get("preemptions", 0) + 1, "command": savepoint.command,
             "offer": str(offer), "execution": cell.execution.key, "count": cell.count,
             "cost": cell.schedule.expected_cost, "has_cleared": has_cleared, "has_just_stopped": True,
-            "paths": self._list_paths(cell)})
+            "warnings": shown_warnings.list_shown(), "logged": shown_warnings.list_logged(),
+            "timed": timed_cells.capture(), **self._describe_files(cell)})

@@ -4,7 +4,7 @@ The list goes into the ticket of a cell that steps aside. The daemons of both no
 (src/clusters/cluster/cell_files.h). A needless path can only keep the cell on its node.
 
 The list is bounded, so a few files stand for a large data set. It misses a path that native code derives by
-itself and does not keep open.
+itself and does not keep open; see native_readers.py.
 """
 
 from __future__ import annotations

@@ -59,16 +59,19 @@ def _notify_at_end(run: Run, script: Script, command: str, after_s: int, data: s
 
 def _prepare(run: Run, file: RunFile, seat: seats.Seat | None) -> CodeType:
     """Returns the code to run. A script that has stepped aside continues as saved. Raises Refused."""
-    if seat is None or seat.handover is None:
+    if seat is None:
         return run.prepare()
-    from reitos.autosave import preemption
+    from reitos.autosave import preemption, shown_warnings
+    shown_warnings.omit(seat.handover.warnings if seat.handover else [])
+    if seat.handover is None:
+        return run.prepare()
     run.note_return(seat.handover.count, seat.handover.left_ns)
+    with contextlib.suppress(OSError):  # a full disk must not keep the run from continuing
+        preemption.bar(file.key)  # it stays if the process crashes; see Leaving
     try:
         with seat.returning():
             return run.prepare()
     except (Refused, OSError) as error:
-        with contextlib.suppress(OSError):  # the first failure is the one to report
-            preemption.bar(file.key)
         raise Refused(message("script-not-returned", why=error)) from error
 
 

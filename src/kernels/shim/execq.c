@@ -24,6 +24,7 @@ struct execq {
     struct jmsg *running;
     int silent, stop_on_error; /* of the running request */
     int started;
+    int is_last; /* see execq_stop_after_running() */
 };
 
 struct execq *execq_new(const struct execq_ops *ops, void *arg)
@@ -167,7 +168,7 @@ int execq_push(struct execq *q, struct jmsg *m, struct err *e)
 
 static struct jmsg *finish(struct execq *q)
 {
-    q->started = 0;
+    q->started = q->is_last = 0;
     struct jmsg *m = STEAL(q->running);
     if (m)
         q->ops->done(q->arg, m);
@@ -192,7 +193,12 @@ static int failed(const struct jmsg *reply)
 
 int execq_stops_at(const struct execq *q, const struct jmsg *reply)
 {
-    return q->stop_on_error && failed(reply);
+    return q->is_last || (q->stop_on_error && failed(reply));
+}
+
+void execq_stop_after_running(struct execq *q)
+{
+    q->is_last = q->running != NULL;
 }
 
 void execq_reply(struct execq *q, struct jmsg *reply)

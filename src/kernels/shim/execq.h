@@ -57,6 +57,8 @@ void execq_iopub(struct execq *q, struct jmsg *m); /* each iopub message: tracks
  * 2: it signals when execq_started() turns true, unless execq_running() changes before;
  * 0: the kernel is not there, what waited was aborted. */
 int execq_interrupt(struct execq *q);
+/* Makes the running request's reply abort the cells that wait, whatever its status. */
+void execq_stop_after_running(struct execq *q);
 int execq_started(const struct execq *q); /* the running request has reached user code */
 /* Not ready from now on. */
 enum execq_end {

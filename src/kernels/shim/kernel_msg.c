@@ -606,10 +606,17 @@ static void on_iopub(struct kernel *k, struct jmsg *m, const struct jhead *h)
     }
 }
 
+static void before_cell_reply(struct kernel *k)
+{
+    if (kernel_preempt_missed_interrupt(k))
+        execq_stop_after_running(k->queue);
+    kernel_preempt_before_reply(k, execq_running(k->queue));
+}
+
 static void on_shell(struct kernel *k, struct jmsg *m, const struct jhead *h)
 {
     if (is_reply_to(h, execq_running(k->queue)))
-        kernel_preempt_before_reply(k, execq_running(k->queue));
+        before_cell_reply(k);
     kernel_record(k, m);
     if (strcmp(h->msg_type, "execute_reply") == 0) {
         take_count(k, m);

@@ -194,6 +194,8 @@ void kernel_preempt_announce(struct kernel *k);        /* after that, where its 
 bool kernel_preempt_is_away(const struct kernel *k);   /* from then until its code runs again */
 bool kernel_preempt_holds_interrupt(struct kernel *k); /* call it once for each interrupt */
 void kernel_preempt_before_reply(struct kernel *k, const struct jmsg *cell);
+/* At the running cell's reply. Returns whether an interrupt is still held, and tells the user. */
+bool kernel_preempt_missed_interrupt(struct kernel *k);
 void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell);
 
 /* kernel_lease.c */

@@ -17,6 +17,7 @@
 #include "lease/residency.h"
 #include "shim/kernel_own.h"
 #include "shim/suspended.h"
+#include "wire/notice.h"
 
 #define POLL_MS 100
 #define POLLS_PER_NOTICE 10
@@ -32,6 +33,7 @@ struct kernel_preempt {
     char *obstacle; /* why the cell has no offer, as last reported; or NULL */
 
     struct jmsg *away; /* its request; or NULL */
+    struct jmsg *back; /* the same, once its code runs but has yet to get its GPU; or NULL */
     struct loop_timer *poll;
     unsigned polls;
     char *text;         /* of its notice */
@@ -52,7 +54,7 @@ static void ask(void *arg, int64_t deadline_us)
 {
     struct kernel *k = arg;
     struct jmsg *cell = execq_running(k->queue);
-    if (!cell || !k->pid || !k->conn)
+    if (!cell || !k->pid || !k->conn || k->preempt->suspender.state == SUSPENDER_COMMITTED)
         return;
     if (deadline_us)
         k->preempt->interrupts = 0;
@@ -104,6 +106,7 @@ void kernel_preempt_review(struct kernel *k)
 void kernel_preempt_commit(struct kernel *k, json_t *ticket)
 {
     json_object_set_new(ticket, "away_us", json_integer(k->preempt->away_us));
+    json_object_set_new(ticket, "had_lease", json_boolean(loan_granted(&k->loan)));
     suspender_commit(&k->preempt->suspender);
 }
 
@@ -119,7 +122,7 @@ static void show(struct kernel *k, const char *code, char *text, bool again)
 {
     struct kernel_preempt *p = k->preempt;
     if (!p->text || strcmp(p->text, text) != 0)
-        kernel_show_in(k, p->away, MSG_CELL_STEPPED_ASIDE, code, text, again);
+        kernel_show_in(k, p->away ? p->away : p->back, MSG_CELL_STEPPED_ASIDE, code, text, again);
     free(p->text);
     p->text = text;
     k->host->changed(k->host->arg, k, 0); /* the model says whether the cell is queued */
@@ -167,6 +170,7 @@ static void stop_following(struct kernel_preempt *p)
 {
     p->poll = loop_timer_stop(p->poll);
     p->away = jmsg_unref(p->away);
+    p->back = jmsg_unref(p->back);
     free(STEAL(p->text));
 }
 
@@ -191,19 +195,45 @@ void kernel_preempt_announce(struct kernel *k)
     show_absence(k, has_notice);
 }
 
-/* Without `has_notice`, the cell has cleared its output to redraw its widgets. */
-static void end_absence(struct kernel *k, bool has_notice)
+static void show_total(struct kernel *k, bool has_notice)
 {
     struct kernel_preempt *p = k->preempt;
-    autojson json_t *ticket = suspended_ticket(p->away);
+    autojson json_t *ticket = suspended_ticket(p->back);
     long long times = json_get_int(ticket, "preemptions", 0);
-    count_time(k);
     autobuf struct buf duration = BUF_INIT(BUF_DEFAULT_MAX);
     buf_add(&duration, "%.1f s", (double)p->away_us / 1e6);
     if (times > 1)
         buf_add(&duration, " in total (%lld times)", times);
     show(k, MSG_CELL_RETURNED, xasprintf(MSG_CELL_RETURNED_TEXT, buf_str(&duration)), has_notice);
-    stop_following(p);
+}
+
+/* A cell whose savepoint holds no GPU memory queues only when its loop next uses the GPU. */
+static void on_poll_for_lease(void *arg)
+{
+    struct kernel *k = arg;
+    struct kernel_preempt *p = k->preempt;
+    if (is_queued(k)) {
+        count_time(k);
+        return;
+    }
+    p->polled_us = sys.mono_us();
+    if (loan_granted(&k->loan)) {
+        show_total(k, true);
+        stop_following(p);
+    }
+}
+
+/* Without `has_notice`, the cell has cleared its output to redraw its widgets. */
+static void end_absence(struct kernel *k, bool has_notice)
+{
+    struct kernel_preempt *p = k->preempt;
+    autojson json_t *ticket = suspended_ticket(p->away);
+    count_time(k);
+    p->back = STEAL(p->away);
+    show_total(k, has_notice);
+    p->poll = loop_timer_stop(p->poll);
+    if (json_get_bool(ticket, "had_lease", 0))
+        p->poll = loop_timer_start(k->host->loop, POLL_MS, POLL_MS, on_poll_for_lease, k);
 }
 
 bool kernel_preempt_is_away(const struct kernel *k)
@@ -270,6 +300,19 @@ void kernel_preempt_before_reply(struct kernel *k, const struct jmsg *cell)
 {
     if (cell && cell == k->preempt->away)
         end_absence(k, true);
+    else if (cell && cell == k->preempt->back)
+        show_total(k, true);
+}
+
+bool kernel_preempt_missed_interrupt(struct kernel *k)
+{
+    struct kernel_preempt *p = k->preempt;
+    if (!p->away || p->interrupts != 1) /* a second one is not held */
+        return false;
+    json_t *notice = notice_content(NOTICE_WARNING, MSG_CELL_ENDED_BEFORE_INTERRUPT_TEXT, NULL);
+    kernel_say(k, JCHAN_IOPUB, "display_data", p->away,
+               notice_with_code(MSG_CELL_ENDED_BEFORE_INTERRUPT, notice));
+    return true;
 }
 
 void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell)

@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/messages.h"
 #include "shim/held.h"
 #include "shim/kernel_own.h"
 #include "shim/suspended.h"
@@ -157,6 +158,8 @@ const char *kernel_relocate_refusal(const struct kernel *k)
         return NULL;
     if (k->relocate->state == PINNED)
         return k->relocate->failure;
+    if (json_get_bool(ticket, "reads_natively", 0))
+        return MSG_STAY_FOR_NATIVE_READS_TEXT;
     if (!json_is_array(json_object_get(ticket, "paths")))
         return "its files could not be listed";
     return find_queue_obstacle(k);

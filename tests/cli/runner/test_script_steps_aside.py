@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from daemon import free_port
 from queued_run import ALL_CORES, PREEMPTING, QueuedRun, torchrun
 from variations import without_broker
 from waiting import DEADLINE, code_waiting_for, scaled, wait_until
@@ -31,7 +32,8 @@ finally:
     print("finally")
 '''
 MODEL = '''
-import os
+import os, warnings
+warnings.warn("at the import")
 
 class Weight:
     def __init__(self):
@@ -39,9 +41,12 @@ class Weight:
 
     def __setstate__(self, state):
         assert not os.path.exists(".cache/broken")
+        if os.path.exists(".cache/fatal"):
+            os._exit(9)
         vars(self).update(state)
 
     def update(self, change):
+        warnings.warn("in the loop")
         self.value += change
         return self.value
 '''
@@ -137,6 +142,7 @@ def test_edits_do_not_reach_a_script_that_has_stepped_aside(gpu_lab):
         take_over(lab, student)()
         run.await_lines()
         assert run.departures() == 1 and "Continuing" not in run.read("err")
+        assert run.read("err").count("UserWarning") == 2
         release = take_over(lab, student)
         (run.work / "train.py").write_text("not finished (yet")
         (run.work / "model.py").write_text(MODEL.replace("+=", "-="))
@@ -145,6 +151,36 @@ def test_edits_do_not_reach_a_script_that_has_stepped_aside(gpu_lab):
         run.await_lines()
         run.assert_undisturbed()
         assert run.departures() == 2
+        assert not list(Path(lab.daemon.data, "protection").glob("*-preemption"))
+
+
+@pytest.mark.extended
+def test_a_crash_during_the_return_bars_the_run(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    with QueuedRun(lab, PLAIN, files=FILES).start(*ALL_CORES) as run:
+        run.await_lines()
+        release = take_over(lab, lab.notebook())
+        (run.work / ".cache/fatal").touch()
+        release()
+        assert run.process.wait(DEADLINE) == 9
+        assert list(Path(lab.daemon.data, "protection").glob("*-preemption"))
+
+
+@pytest.mark.extended
+@without_broker
+@pytest.mark.timeout(1800)
+def test_a_front_ends_accelerate_job_steps_aside(gpu_lab):
+    lab = gpu_lab(**PREEMPTING)
+    launcher = ["tool.py", "-m", "accelerate.commands.launch", "--multi_gpu", "--num_processes=2",
+                "--main_process_ip=127.0.0.1", f"--main_process_port={free_port()}"]
+    files = {"tool.py": "import subprocess, sys\nsubprocess.run([sys.executable, *sys.argv[1:]], check=True)"}
+    run = QueuedRun(lab, MOMENTUM + TORCH, torch=True, launcher=launcher, files=files, CUDA_VISIBLE_DEVICES="")
+    with run.start(*ALL_CORES):
+        run.await_lines()
+        take_over(lab, lab.notebook())()
+        run.await_lines()
+        run.assert_undisturbed()
+        assert run.departures() == 1
 
 
 @pytest.mark.extended

@@ -222,6 +222,14 @@ def test_a_cell_stays_until_the_other_node_has_its_files(start):
 
 
 @extended
+def test_a_cell_whose_native_code_may_read_files_stays(start):
+    run = start(setup="import ctypes\ndef load(name): return ctypes.CDLL(None).open(name, 0)")
+    run.drain()
+    run.wait_for_reason("native code")
+    run.finish(processes=2)
+
+
+@extended
 @needs_namespaces
 def test_pytorch_moves_with_its_data_and_reaches_the_same_weights(start):
     """Only the loop's reads show the first file, and only a variable names the folder of the second."""

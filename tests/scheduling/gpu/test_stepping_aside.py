@@ -3,6 +3,7 @@
 import functools
 import json
 import re
+import time
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,7 @@ class Module(lightning.LightningModule):
         self.trainer.should_stop = aside_cues.is_set('enough')
 trainer = lightning.Trainer(accelerator='cpu', max_epochs=1, logger=False, enable_checkpointing=False,
                             callbacks=[lightning.pytorch.callbacks.RichProgressBar()])"""
+WARNS = "import warnings\ndef warn(): warnings.warn('once')"
 UNLOADABLE = "other = aside_cues.Fragile()"
 
 
@@ -90,6 +92,35 @@ def test_an_interrupt_waits_for_the_trained_variables(aside):
     assert result.reply["ename"] == "KeyboardInterrupt"
     assert result.text.count("finally") == 1
     assert int(trainer.text("print(counter.value)")) >= int(re.findall(r"\d+", result.text)[-1])
+
+
+def test_a_held_interrupt_stops_the_queue_if_the_cell_ends_as_it_returns(aside):
+    aside.train()
+    queued = aside.trainer.c.execute_async("aside_cues.signal('ran')")
+    request = aside.hold_at("loading")
+    aside.interrupt()
+    aside.set("enough")
+    aside.clear("hold-loading")
+    aside.serve(request)
+    assert aside.trainer.collect(queued).status == "aborted"
+
+
+def test_warnings_and_timings_span_all_processes(aside):
+    aside.train(WARNS)
+    aside.finish()
+    aside.clear("enough")
+    aside.cell = aside.trainer.c.execute_async("%%time\n" + LOOP.replace("time.sleep", "warn(); time.sleep"))
+    aside.wait_again_for("offers")
+    started = time.monotonic()
+    aside.preempt()
+    aside.preempt()
+    elapsed = time.monotonic() - started
+    aside.set("enough")
+    text = "".join(each["content"]["text"] for each in aside.trainer.collect(aside.cell).of("stream"))
+    assert text.count("UserWarning") == 1
+    minutes, seconds = re.search(r"Wall time: (?:(\d+)min ?)?(?:([\d.]+) ?s)?", text).groups(0)
+    assert 60 * int(minutes) + float(seconds) > elapsed - 1  # IPython rounds
+    assert "continues a cell that has stepped aside" in aside.describe()
 
 
 @extended

@@ -14,6 +14,7 @@ import signal
 import time
 from typing import TYPE_CHECKING, NoReturn
 
+from reitos.autosave import shown_warnings
 from reitos.autosave.preemption_losses import ProcessRule
 from reitos.autosave.running_cell import RunningCell
 from reitos.patches.patching import Patch
@@ -55,6 +56,8 @@ class Leaving:
         self._preemption.rule = ScriptRule(cell, seat.origin)
         if seat.handover:
             self._preemption.on_return(seat.restart_seconds())
+            shown_warnings.mark_logged(seat.handover.logged)
+            run.ended.subscribe(self._on_end)
         self._preemption.changed.subscribe(self._send_offer)
         self._preemption.declined.subscribe(lambda why: self._link.send("declined"))
         cell.saved.subscribe(self._on_savepoint)
@@ -84,6 +87,10 @@ class Leaving:
             self._preemption.withdraw()
 
     # ---- the main thread ----
+
+    def _on_end(self, has_succeeded: bool) -> None:
+        if not self._run.error:
+            self._preemption.confirm_return()
 
     def _is_ready(self) -> bool:
         """Returns whether the savepoint is durable, and nothing keeps this process."""

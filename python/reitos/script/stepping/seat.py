@@ -17,7 +17,7 @@ import signal
 import socket
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import NoReturn
 
 from reitos.resources import gate
@@ -39,6 +39,8 @@ class Handover:
     started: float  # time.monotonic() in the first program
     left: float  # likewise, now
     left_ns: int  # time.time_ns()
+    warnings: list[str] = field(default_factory=list)  # see shown_warnings.py
+    logged: list[list[str]] = field(default_factory=list)  # likewise
 
 
 class Seat:
@@ -54,9 +56,11 @@ class Seat:
     def leave(self, source: str) -> NoReturn:
         """Replaces this program with one that continues the run. Raises OSError."""
         from reitos._state import memory_file
+        from reitos.autosave import shown_warnings
         count = self.handover.count + 1 if self.handover else 1
         handover = Handover(count, source, self.link.socket.fileno(), sorted(self.origin.children),
-                            self.started, time.monotonic(), time.time_ns())
+                            self.started, time.monotonic(), time.time_ns(), shown_warnings.list_shown(),
+                            shown_warnings.list_logged())
         with open(memory_file("handover"), "w", encoding="ascii") as file:
             json.dump(asdict(handover), file)
             file.seek(0)

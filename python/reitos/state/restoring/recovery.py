@@ -116,6 +116,7 @@ class Recovery:
         self.imports = ImportWatch()
         self.before_load: Event[[list[int]]] = Event()  # an image that the kernel resumes or continues from
         self.advisor: recompute_risks.Advisor | None = None  # until the notice is shown
+        self.expects_return = False  # of a cell that has stepped aside
         notices.round_due.subscribe(self._finish_advice)
         notices.round_due.subscribe(self._offer_other_path)
 
@@ -279,7 +280,7 @@ class Recovery:
         if ambient.excluded:
             restored.notes.append(message("excluded-from-saving", names=", ".join(sorted(ambient.excluded))))
         self._notice = restored.summary()
-        self._notices.tell(self._notice, restored.is_loss(), restored.details())
+        self._tell_outcome(Notice(self._notice, restored.is_loss(), restored.details()))
         if self.has_resumed() and (gap := self.mirror.describe_gap(self.last_run, bool(restored.missing()))):
             self.add_warning(gap)
         if restored.error:
@@ -365,7 +366,16 @@ class Recovery:
         before = self._mark.before
         if before and (autosave := savepoints.find_offer((before[2], before[2], before[3]), None)):
             self._notice = f"The kernel crashed during its first cell, and starts empty. {autosave.offer()}."
-        self._notices.tell(coded("nothing-restored", self._notice), True)
+        self._tell_outcome(Notice(coded("nothing-restored", self._notice), True))
+
+    def _tell_outcome(self, notice: Notice) -> None:
+        """Queues the notice of the restore. A cell that has stepped aside withdraws it when it returns."""
+        self._notices.pending.append(notice)
+        has_failed = self.restored is not None and self.restored.error
+        if self.expects_return and not has_failed:
+            self._notices.log("this process continues a cell that has stepped aside")
+        else:
+            self._notices.log(notice.in_full())
 
     def has_resumed(self) -> bool:
         """Whether the state was loaded after a stop of the kernel, as opposed to a crash or sleep."""
