@@ -664,6 +664,7 @@ class RunningCell:
         if self.ranks:
             self.ranks.part(is_resumable)
         if self._exit is not None and (is_resumable or not self.is_in_loop()):
+            self.preemption.confirm_return()
             self._exit()
         self.saving = False
 
