@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import ast
 import types
-import warnings
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +19,7 @@ from reitos.autosave.corrections.passed_lines import FrameEdit
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions
 from reitos.autosave.corrections.revision import Ambiguous, Revision, Source
+from reitos.state.common.quiet_warnings import ignoring_warnings
 from reitos.state.frames import NotResumable
 from reitos.state.frames.syntax import Body, Point
 from reitos.wording.messages import message
@@ -36,8 +36,7 @@ class Unit:
     def parse(cls, text: str | bytes, file: str, where: str, flags: int = 0, transform: Any = None) -> Unit:
         """Parses and compiles text, or raises NotResumable. transform(tree) may replace the syntax tree."""
         try:
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")
+            with ignoring_warnings():
                 tree = ast.parse(text, file)
                 if transform:
                     tree = transform(tree)

@@ -28,6 +28,7 @@ state_files = files(
   'notices.py',
   'own_time.py',
   'plain_data.py',
+  'quiet_warnings.py',
   'record.py',
   'reflection.py',
   'restored.py',

@@ -16,11 +16,11 @@ import re
 import sys
 import tokenize
 import types
-import warnings
 from collections.abc import Iterator, Sequence
 
 from reitos.analysis.names import codes
 from reitos.state.common import generated_code
+from reitos.state.common.quiet_warnings import ignoring_warnings
 from reitos.state.frames import NotResumable
 from reitos.state.frames.code_map import CodeMap, disassemble
 from reitos.state.frames.syntax import Body, clone, located, replaced, walk_scope
@@ -37,8 +37,7 @@ _unnamed_sources: collections.deque[str] = collections.deque(maxlen=64)
 
 def compile_quietly(tree: ast.Module, like: types.CodeType, flags: int = 0) -> types.CodeType:
     flags |= like.co_flags & __future__.annotations.compiler_flag
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # the first compilation has shown them
+    with ignoring_warnings():
         code: types.CodeType = compile(tree, like.co_filename, "exec", flags, dont_inherit=True)
     return code
 
@@ -85,8 +84,7 @@ def _requalified(code: types.CodeType, name: str) -> types.CodeType:
 
 
 def _parse_quietly(text: str) -> ast.Module:
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
+    with ignoring_warnings():
         return ast.parse(text)
 
 
