@@ -3,6 +3,10 @@
 A save is due once the interval has passed and the cell's budget covers the pause that it is expected to take.
 That is the shorter of the last two, because a first save, or one on a briefly busy machine, costs what the next
 will not. For the same reason the first two saves leave no debt, and later outliers are forgiven up to a bound.
+
+Before a job's time limit, a save is also due halfway between the last one and the last moment at which one can
+start. If another iteration fits before that moment, one also ends in the second half. So the last boundary in
+time is saved without knowing how long an iteration takes, and the number of extra saves is only logarithmic.
 """
 
 from __future__ import annotations
@@ -21,6 +25,9 @@ TRIAL_SAVES = 2
 WORK_PER_PAUSE = 3  # even after a pause that may not recur, the cell works this many times as long
 LOOP_GRACE = 0.25  # of the interval: how long a snapshot waits for a running loop to reach its next iteration
 INTERRUPT_GRACE = 5  # intervals without a savepoint, for the code that follows a caught interrupt
+LIMIT_MARGIN_S = 10  # with LIMIT_PAUSES: how long before a time limit the last save should start
+LIMIT_PAUSES = 3  # a save is still being stored after its pause
+LIMIT_WORK_S = 5  # less work than this is not worth another save before the limit
 
 
 def real_interval(interval: float, cost: float) -> float:
@@ -59,6 +66,29 @@ class Schedule:
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
         self._postponed_until = -math.inf
+        self._limit = math.inf  # when the job ends
+        # Whether the program has handled a signal that announces the limit. Its variables may then tell it to
+        # stop, and a run that continued with those would stop too.
+        self.is_warned: Callable[[], bool] = lambda: False
+
+    @property
+    def last_cost(self) -> float:
+        """The pause of the last save, or 0 if there has been none."""
+        return self._last_cost
+
+    def set_time_left(self, seconds: float) -> None:
+        """Records when the job reaches its time limit."""
+        self._limit = self._clock() + seconds
+
+    def is_due_before_limit(self) -> bool:
+        """Returns whether the job's time limit calls for a save now, whatever the interval and the budget."""
+        now = self._clock()
+        if self._last_save >= self._limit or now < self._postponed_until:
+            return False
+        work_left = self._limit - LIMIT_MARGIN_S - LIMIT_PAUSES * self._last_cost - self._last_save
+        if self._saves and work_left < max(LIMIT_WORK_S, WORK_PER_PAUSE * self._last_cost):
+            return False
+        return now >= self._last_save + work_left / 2 and not self.is_warned()
 
     def restart(self, expected_cost: float) -> None:
         """For a cell that has been loaded after a crash. It keeps the interval that this cost had led to."""
@@ -99,7 +129,7 @@ class Schedule:
         return self.urgent or self.requested or self.pausing or self.preempting or self.early
 
     def is_own_time(self) -> bool:
-        if self._is_forced():
+        if self._is_forced() or self.is_due_before_limit():
             return True
         now = self._clock()
         if now - self._last_resumable < self.interval or now < self._postponed_until:

@@ -1,4 +1,8 @@
-"""Saves what it can before a kernel ends without its user's request: on SIGTERM, or with its server."""
+"""Saves what it can before a kernel ends without its user's request: on SIGTERM, or with its server.
+
+A kernel keeps most of a stop's time for its finished cells and for its server. A script has only its savepoint,
+so its loop may run on until just enough time is left to save, unless it is known that no savepoint can follow.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +16,7 @@ import time
 from collections.abc import Callable
 
 from reitos import _state
+from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.service import Autosaver
 from reitos.resources import gate
 from reitos.state.common.event import Event
@@ -24,22 +29,20 @@ from reitos.state.saving.saver import Saver
 
 # As in src/common/base/process/stop_deadline.*
 DEFAULT_S, MAX_S, JOB_NOTICE_MAX_S, KERNELS_SHARE = 30, 86400, 900, 2 / 3
+SCRIPTS_SHARE = 0.9  # a script waits for its store and mirror itself
+STORE_S = 2  # for a script's last savepoint, after the pause
 OLD_SHIM_MS = 5000  # what a shim allows that names no timeout
 ITERATION_S = 2.5  # at least, for a loop to reach a point from which it can continue
 EXIT_S = 5  # for threads and exit handlers, once all is saved
 NOTICE_S = 5  # for the shim of a GPU job to ask its cell to suspend
 POLL_S = 0.01
+PROSPECT_POLL_S = 0.1  # each poll reads the script's stack
 
 
 def _read_seconds(name: str, maximum: float = math.inf) -> int:
     """0 unless it is valid. The shim reports an invalid value."""
     text = os.environ.get(name, "")
     return int(text) if text.isdecimal() and int(text) <= maximum else 0
-
-
-def _spare_seconds(deadline: float) -> float:
-    """How long a cell may run on: half of what the stop allows beyond the default."""
-    return max(0, deadline - time.monotonic() - DEFAULT_S * KERNELS_SHARE) / 2
 
 
 async def _wait_until(condition: Callable[[], object], deadline: float) -> None:
@@ -56,7 +59,9 @@ class FinalSave:
         self._notices, self._saver, self._autosave = notices, saver, autosave
         self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._timeout = _read_seconds("REITOS_STOP_TIMEOUT", MAX_S)
-        self._job_end = _read_seconds("SLURM_JOB_END_TIME")
+        self.job_end: float = _read_seconds("SLURM_JOB_END_TIME")  # since the epoch; 0 if it is unknown
+        self.share = SCRIPTS_SHARE if host.is_script else KERNELS_SHARE  # of the time that a stop allows
+        self.can_save: Callable[[], bool] = lambda: True  # whether a script may still reach a savepoint
         self._sigterm_deadline: float | None = None
         self.finished: Event[[]] = Event()  # between cells, on the kernel's loop
         self.ignores_repeats = host.is_script  # of SIGTERM; see termination.h
@@ -64,10 +69,14 @@ class FinalSave:
     def _seconds_after_sigterm(self) -> float:
         if self._sigterm_deadline is not None:
             return max(1, self._sigterm_deadline - time.monotonic())
-        job_left = self._job_end - time.time()
+        job_left = self.job_end - time.time()
         if 0 < job_left <= JOB_NOTICE_MAX_S:
-            return min(max(job_left, DEFAULT_S), self._timeout or math.inf) * KERNELS_SHARE
-        return (self._timeout or DEFAULT_S) * KERNELS_SHARE
+            return min(max(job_left, DEFAULT_S), self._timeout or math.inf) * self.share
+        return (self._timeout or DEFAULT_S) * self.share
+
+    def _spare_seconds(self, deadline: float) -> float:
+        """How long a cell may run on: half of what the stop allows beyond the default."""
+        return max(0, deadline - time.monotonic() - DEFAULT_S * self.share) / 2
 
     def install(self) -> None:
         timer = self._host.timer
@@ -123,7 +132,7 @@ class FinalSave:
         if cells.busy:
             self._autosave.savepoints.interrupted_by_stop = True
             os.killpg(0, signal.SIGINT)
-            await self._await_cell(EXIT_S + _spare_seconds(deadline), deadline)
+            await self._await_cell(EXIT_S + self._spare_seconds(deadline), deadline)
         if cells.busy and not self._saver.deferred:  # it ignores the interrupt, and no other cell is at stake
             await sender.finished(deadline)
             os._exit(0)
@@ -143,6 +152,19 @@ class FinalSave:
                 return
             await asyncio.sleep(POLL_S)
 
+    async def _await_iteration(self, cell: RunningCell, patience: float, deadline: float) -> None:
+        """Waits while a script may reach a savepoint in time. Outside a loop it has `patience` seconds."""
+        now = started = time.monotonic()
+        last_start = max(deadline - STORE_S - cell.schedule.last_cost, (started + deadline) / 2)
+        until = started + ITERATION_S
+        while self._cells.busy and now < min(until, last_start):
+            await asyncio.sleep(PROSPECT_POLL_S)
+            now = time.monotonic()
+            if not self.can_save():
+                continue
+            if now + ITERATION_S < started + patience or cell.is_in_loop():
+                until = now + ITERATION_S  # which also bridges the gap between two loops
+
     async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None]) -> None:
         """Returns only if there is none. The process exits at the savepoint, so that no work is done twice
         and no `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
@@ -155,10 +177,13 @@ class FinalSave:
         if cell is not None and cell.is_in_loop():  # if it is paused, its neighbour may be stopping too
             await _wait_until(lambda: not (self._cells.busy and gate.released() and gate.allocated_bytes()),
                               (time.monotonic() + deadline) / 2)
-        patience = _spare_seconds(deadline)
+        patience = self._spare_seconds(deadline)
         if cell is not None:
             patience += min(ITERATION_S, (deadline - time.monotonic()) / 2)
-        await self._await_cell(patience, deadline)
+        if cell is not None and self._host.is_script:
+            await self._await_iteration(cell, patience, deadline)
+        else:
+            await self._await_cell(patience, deadline)
         await _wait_until(lambda: not (cell and cell.saving), deadline)
 
     async def _save_finished_cells(self, deadline: float) -> None:

@@ -13,7 +13,8 @@ import threading
 from typing import TYPE_CHECKING
 
 from reitos import script
-from reitos.autosave import savepoints
+from reitos.autosave import protection, savepoints
+from reitos.kernel.final_save import KERNELS_SHARE
 from reitos.kernel.keeper import Keeper
 from reitos.script import mirror_wait, report, stale_savepoint
 from reitos.script.run_file import RunFile
@@ -21,7 +22,7 @@ from reitos.state.common.record import Cell, text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
-from reitos.wording.messages import message
+from reitos.wording.messages import has_code, message
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
@@ -56,6 +57,20 @@ class Ending:
         self.spans_hosts = False  # such a job's ranks wait for the mirror in their own way
         self.is_finished = False
         self._overdue_notice: str | None = None  # for a stop whose deadline passes now; None before the end
+        if script.notices_file:  # a cell has started the script, and its kernel saves afterwards
+            keeper.final_save.share *= KERNELS_SHARE
+
+    def can_save(self, ranks: RankProcess | None, waits_for_ranks: bool) -> bool:
+        """Returns whether the end of an iteration is worth waiting for after SIGTERM. For any thread."""
+        execution = self._keeper.execution
+        if execution is None:
+            return False
+        obstacle = execution.obstacle
+        if obstacle and not execution.last_name and has_code(obstacle, protection.LASTING_CODES):
+            return False
+        if ranks:
+            return ranks.can_save()
+        return not waits_for_ranks  # their parent waits for them when it exits
 
     def release_savepoints(self, source: str, label: Label | None) -> None:
         """Releases them, and those of abandoned runs, with a last version that has no variables."""

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -206,6 +207,28 @@ def test_a_data_folder_on_the_network_leaves_the_job_running_with_a_notice(hosts
     (job.work / "train.py").write_text("print('step 0')")
     assert hosts.run("aa", {}, has_mirror=False) == [0, 0] and hosts.first_steps == [["0"]] * 2
     assert "runs without savepoints: hosts cannot share a data folder" in hosts.notices[0]
+
+
+def test_ranks_save_before_the_time_limit_and_after_a_long_iteration(hosts, job):
+    job.env["SLURM_JOB_END_TIME"] = str(int(time.time()) + 3600)
+    assert hosts.run("ab", {1: "limit 0", 3: "crash"}) == [-9, -9]
+    assert hosts.run("ab", {4: "slow-stop 1"}) == [-15, -15]
+    assert hosts.first_steps == [["2"]] * 2
+    assert hosts.run("ab", {}) == [0, 0]
+    hosts.assert_finished(5)
+
+
+@pytest.mark.parametrize(("action", "code"),
+                         [("killed", -9), pytest.param("fails", 1, marks=pytest.mark.extended)])
+def test_sigterm_does_not_wait_for_a_rank_that_has_crashed(hosts, job, action, code):
+    job.env["REITOS_STOP_TIMEOUT"] = "86400"
+    assert hosts.run("ab", {1: f"{action} 1"}) == [-15, code]
+
+
+def test_a_job_reports_each_cause_of_a_missing_savepoint_once(hosts):
+    assert hosts.run("ab", {1: "complain"}) == [0, 0]
+    notices = [line for line in hosts.notices if "No savepoint" in line]
+    assert len(notices) == len(set(notices)) == 2
 
 
 def test_a_launcher_can_tell_when_a_killed_rank_is_stored(job):

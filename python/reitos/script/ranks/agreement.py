@@ -69,6 +69,8 @@ class Board:
     closer: int | None = None  # the rank that has ended the round
     ended: int | None = None  # the first rank that takes part in no more rounds
     is_last: bool = False  # a rank exits at the savepoint that it has captured
+    is_urgent: bool = False  # a rank in this round has received SIGTERM
+    job_end: float = 0  # the time limit as rank 0 knows it, in seconds since the epoch
 
     def is_in(self, number: int, phase: str) -> bool:
         assert number <= self.round
@@ -78,10 +80,16 @@ class Board:
         """Returns whether a rank with these counts should wait at its boundary."""
         return self.is_in(number, MEETING) and self.copier is None and not is_ahead(self.front, counts)
 
-    def open(self, last: int) -> None:
+    def open(self, last: int, is_urgent: bool) -> None:
         """last: the latest round that the caller knows of, which may have made its request obsolete."""
         if self.is_in(last, IDLE) and self.ended is None:
-            vars(self).update(vars(Board(last + 1, MEETING, self.call + 1, is_last=self.is_last)))
+            fresh = Board(last + 1, MEETING, self.call + 1, is_last=self.is_last, job_end=self.job_end)
+            vars(self).update(vars(fresh))
+        if is_urgent and self.phase == MEETING:
+            self.is_urgent = True
+
+    def set_job_end(self, end: float) -> None:
+        self.job_end = end
 
     def advance(self, rank: int, number: int, counts: Counts, is_copying: bool) -> None:
         """Moves the front up to a rank's counts, and records whether that rank is copying."""

@@ -20,7 +20,7 @@ from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
 from reitos import script
-from reitos.autosave import NotResumable, protection, savepoints
+from reitos.autosave import NotResumable, savepoints
 from reitos.autosave.execution import savepoint_names
 from reitos.autosave.files import other_writers
 from reitos.autosave.files.undo_log import UndoLog
@@ -35,6 +35,7 @@ from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
 from reitos.script.ranks.mirrored import Mirrored
+from reitos.script.ranks.notices import CONTINUING_CODES, describe_absence, name_ranks, topic_of
 from reitos.script.ranks.other_channels import OtherChannels
 from reitos.script.ranks.rounds import Rounds
 from reitos.script.ranks.shared_undo import SharedUndo
@@ -46,7 +47,7 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.pytorch import job_meeting, lightning_signals, process_groups
-from reitos.wording.losses import Note, code_of
+from reitos.wording.losses import code_of
 from reitos.wording.messages import message, reason_of
 
 IDLE_TICK_S, ROUND_TICK_S, WAIT_POLL_S = 0.1, 0.02, 0.003
@@ -59,52 +60,12 @@ CAPTURE_S = 600  # for the slowest rank to capture its state
 PULL_S = 10  # at the start, for what other hosts have mirrored
 CONFIRM_S = 0.25  # once in a round, to learn that the last savepoint is in the mirror
 MIRROR_S = 120  # at the end
-CONTINUING_CODES = {"continuing", "continuing-at"}  # only rank 0 prints these
-# A job prints one message on each of these topics, whatever its fields are. The keys are codes.
-TOPICS = {
-    "protection-unchecked": "not checked",
-    "command-continues": "continues",
-    "savepoint-not-mirrored": "not mirrored",
-    "ranks-not-mirrored": "not mirrored",
-    "ranks-unsaved": "unsaved",
-    "ranks-saving-stopped": "unsaved",
-    "stop-without-savepoint": "stop",
-    "stop-while-storing": "stop",
-    "stop-while-copying": "stop",
-    "run-starts-over": "starts over",
-    "run-starts-over-because": "starts over",
-    "ranks-start-over": "starts over",
-    "savepoint-superseded": "starts over",
-    "unfinished-run-elsewhere": "starts over",
-}
 
 
 class Stored(NamedTuple):
     name: str
     version: int
     label: dict[str, Any]  # see RankProcess.describe()
-
-
-def _name_ranks(ranks: list[int] | tuple[int, ...]) -> str:
-    return "rank" + "s" * (len(ranks) > 1) + " " + ", ".join(map(str, ranks))
-
-
-def _topic_of(line: str) -> str:
-    """Returns what a notice is about. Each cause of a missing savepoint is a topic of its own."""
-    note = Note(line)
-    why = note.fields.get("why")
-    if note.code == "no-savepoint" and isinstance(why, str):
-        return protection.topic_of(why)
-    return TOPICS.get(note.code or "", line)
-
-
-def describe_absence(late: list[int], size: int) -> str:
-    """Of the ranks that a round has waited for in vain. It completes "because"."""
-    if size == 1:
-        return message("iteration-not-ended")
-    if len(late) == size:
-        return message("ranks-not-aligned")
-    return message("ranks-late", ranks=_name_ranks(late))
 
 
 class RankProcess:
@@ -128,6 +89,8 @@ class RankProcess:
         self._stock_round = 0  # in which it was read
         self._agreed: Board | None = None  # while it saves
         self._offered: agreement.Counts = {}  # its counts at the boundary where it last waited
+        self._limit_round = 0  # the last one that it has opened because of the job's time limit
+        self._is_deserted = False  # a rank has ended, and no savepoint is being taken
         self._saved_round = 0  # the last one in which it has tried to save
         self._meeting: Meeting | None = None
         self._program, self._token = program, os.urandom(4).hex()
@@ -168,7 +131,7 @@ class RankProcess:
         if code in CONTINUING_CODES or self._meeting is None or os.getpid() != self._pid:
             return self._job.rank == 0
         try:
-            return self._meeting.claim(_topic_of(line))
+            return self._meeting.claim(topic_of(line))
         except OSError:
             return self._job.rank == 0
 
@@ -272,7 +235,7 @@ class RankProcess:
         if self._job.spans_hosts:
             remedy = ("Give all hosts the same --mirror and working folder as before, or run each rank on its "
                       "earlier host")
-        return message("rank-savepoint-missing", ranks=_name_ranks(start.missing), remedy=remedy,
+        return message("rank-savepoint-missing", ranks=name_ranks(start.missing), remedy=remedy,
                        advice=launch.describe_exits(intact, file.pattern))
 
     def _exchange_holdings(self, holding: Holding, file: RunFile) -> list[Holding] | None:
@@ -342,7 +305,13 @@ class RankProcess:
             return True
         if schedule.preempting and self._job.rank == 0:
             return not self._cell.is_engaged  # it may be voting on the last round
-        return self._job.rank == 0 and time.monotonic() >= self._next_round and schedule.is_own_time()
+        if self._job.rank != 0 or self._is_open:
+            return False
+        has_limit_round_failed = self._limit_round > self._saved_round
+        if schedule.is_due_before_limit() and not has_limit_round_failed and not self._cell.is_engaged:
+            self._limit_round = self._round + 1
+            return True
+        return time.monotonic() >= self._next_round and schedule.is_own_time()
 
     def _step_of_timer(self) -> Board:
         """Opens a round if one is due, publishes the counts while one is open, and returns the board."""
@@ -350,7 +319,10 @@ class RankProcess:
         with self._meeting.lock:  # so that it cannot touch PyTorch once leave() has returned
             if self._has_left:
                 return self._rounds.read()
-            board = self._rounds.open(self._round) if self._wants_round() else self._rounds.read()
+            if self._wants_round():
+                board = self._rounds.open(self._round, self._cell.schedule.urgent)
+            else:
+                board = self._rounds.read()
             if board.phase == MEETING:
                 self._rounds.publish(board.round, process_groups.counts(),
                                      self._reason or self._cell.execution.obstacle or "")
@@ -367,7 +339,17 @@ class RankProcess:
             self._stop_saving(message("collectives-not-counted", why=text_of(error)))
         self._timer.call_later(self._pace(ROUND_TICK_S if self._is_open else IDLE_TICK_S), self._tick)
 
+    def _share_job_end(self, board: Board) -> None:
+        """Gives all ranks the same time after SIGTERM, although only rank 0 asks Slurm for the job's end."""
+        stop = self._keeper.final_save
+        if self._job.rank != 0:
+            stop.job_end = board.job_end or stop.job_end
+        elif stop.job_end != board.job_end:
+            self._rounds.announce_job_end(stop.job_end)
+
     def _follow(self, board: Board) -> None:
+        self._share_job_end(board)
+        self._is_deserted = board.ended is not None and board.phase == IDLE
         now, interval = time.monotonic(), self._cell.schedule.interval
         if board.round != self._round:
             self._round_time = PeerTime(self._pids)
@@ -398,7 +380,7 @@ class RankProcess:
         why = describe_absence(late, self._job.size)
         reasons = [reason for reason in absences.values() if reason]
         if phase == SAVING:
-            why = message("ranks-slow-to-save", ranks=_name_ranks(late), seconds=CAPTURE_S)
+            why = message("ranks-slow-to-save", ranks=name_ranks(late), seconds=CAPTURE_S)
         elif reasons:
             why = message("ranks-absent-because", absence=why, why=reasons[0])
         self._cell.protection.report(why)
@@ -413,6 +395,8 @@ class RankProcess:
         if self._reason:
             return False
         try:
+            if number == self._limit_round and not self._cell.schedule.is_own_time():  # see Schedule.is_warned
+                self._rounds.abandon(number, MEETING)
             board, advice = self._wait(number)
         except OSError as error:
             self._lose_store(error)
@@ -427,7 +411,7 @@ class RankProcess:
 
     def _find_reason_to_pass(self, number: int) -> str:
         if self._keeper.is_storing and self._cell.schedule.urgent:
-            self._keeper.await_last_save(PATIENCE_S)
+            self._keeper.await_last_save(CAPTURE_S)  # the stop's deadline may come before the next boundary
         if self._keeper.is_storing:
             return message("rank-still-storing")
         is_urgent, patience = self._cell.schedule.urgent, 0.0
@@ -449,13 +433,15 @@ class RankProcess:
         counts = self._offered = process_groups.counts()
         stock = self._safe_generations(self._stock)
         waited = PeerTime(self._pids)
-        patience = math.inf if self._cell.schedule.urgent else self._pace(PATIENCE_S)  # a stop has its deadline
+        patience = self._pace(PATIENCE_S)
         try:
             while not waited.has_reached(patience) and not self._has_round_expired():
                 board, advice = self._rounds.wait(number, counts, stock)
                 if advice is not Advice.WAIT:
                     return board, advice
-                if self._waited >= WAITING_MAX_S:  # only now, so that this rank is not named as absent
+                if board.is_urgent or self._cell.schedule.urgent:
+                    patience = math.inf  # the stop has its own deadline
+                elif self._waited >= WAITING_MAX_S:  # only now, so that this rank is not named as absent
                     self._abandon(number, MEETING)
                 time.sleep(self._pace(WAIT_POLL_S))
             return self._rounds.give_way(number)
@@ -587,6 +573,10 @@ class RankProcess:
         if self._meeting:
             with contextlib.suppress(OSError):  # the others have lost the store too
                 self._rounds.end()
+
+    def can_save(self) -> bool:
+        """Returns whether all ranks may still take a savepoint, as far as this one knows. For any thread."""
+        return not (self._obstacle or self._has_left or self._is_deserted or self.has_lost_rank())
 
     def has_lost_rank(self) -> bool:
         """From any thread. The launcher then stops the others, which cannot take a savepoint any more."""

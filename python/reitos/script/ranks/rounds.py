@@ -56,9 +56,13 @@ class Rounds:
         """Returns the present board."""
         return self._meeting.change(lambda board: None)
 
-    def open(self, last: int) -> Board:
+    def open(self, last: int, is_urgent: bool = False) -> Board:
         """Opens the round after `last`, unless another rank has."""
-        return self._meeting.change(lambda board: board.open(last))
+        return self._meeting.change(lambda board: board.open(last, is_urgent))
+
+    def announce_job_end(self, end: float) -> None:
+        """Tells the other ranks when the job reaches its time limit."""
+        self._meeting.change(lambda board: board.set_job_end(end))
 
     def publish(self, number: int, counts: Counts, reason: str) -> None:
         """Reports the progress of a rank that is running, or blocked in a collective."""

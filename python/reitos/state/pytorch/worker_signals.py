@@ -27,7 +27,8 @@ IN_SPAWNED_WORKER = "__import__('runpy').run_path(path)['prepare_spawned'](exten
 def _grace_seconds() -> int:
     """At least as long as the loader's process may take to save."""
     timeout = os.environ.get("REITOS_STOP_TIMEOUT", "")
-    least = JOB_NOTICE_MAX_S if "SLURM_JOB_END_TIME" in os.environ else DEFAULT_S
+    is_in_job = "SLURM_JOB_END_TIME" in os.environ or "SLURM_JOB_ID" in os.environ
+    least = JOB_NOTICE_MAX_S if is_in_job else DEFAULT_S
     return min(max(least, int(timeout) if timeout.isdecimal() else 0), MAX_S)
 
 
