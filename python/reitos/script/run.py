@@ -38,6 +38,7 @@ from reitos.script.ranks import launch
 from reitos.script.run_file import PYTHON, RunFile
 from reitos.script.signals import HandledSignals
 from reitos.script.step import Step
+from reitos.script.time_limit import TimeLimit
 from reitos.state.common import continue_options, mark, names
 from reitos.state.common.event import Event
 from reitos.state.common.notices import Notice
@@ -100,6 +101,8 @@ class Run:
         keeper = Keeper(self._host, f"{data}/run/state.sock", False, log)
         self._keeper = vars(kernel)["keeper"] = keeper  # for reitos.savepoint()
         self._ending = Ending(keeper, file, control)
+        self._time_limit = TimeLimit(keeper)
+        keeper.final_save.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
         keeper.identify(kernel_id, data)
         keeper.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
@@ -309,6 +312,8 @@ class Run:
                 cell.execution.describe_run = lambda: other_machine.describe(self._file, carrier)
             if self._ranks:
                 self._ranks.attach(cell)
+            if not self._ranks or self._ranks.job.rank == 0:
+                self._time_limit.follow(cell, self.is_ending_early)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
         if found:
