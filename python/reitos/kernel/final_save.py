@@ -50,6 +50,15 @@ async def _wait_until(condition: Callable[[], object], deadline: float) -> None:
         await asyncio.sleep(POLL_S)
 
 
+class StopTerms:
+    """What decides how long a stop may take. The host may change it as it learns more, from any thread."""
+
+    def __init__(self, is_script: bool) -> None:
+        self.job_end: float = _read_seconds("SLURM_JOB_END_TIME")  # since the epoch; 0 if it is unknown
+        self.share = SCRIPTS_SHARE if is_script else KERNELS_SHARE  # of the time that a stop allows
+        self.can_save: Callable[[], bool] = lambda: True  # whether a script may still reach a savepoint
+
+
 class FinalSave:
     """Its coroutines run on the host's other threads, because the main thread may be in a cell."""
 
@@ -59,9 +68,7 @@ class FinalSave:
         self._notices, self._saver, self._autosave = notices, saver, autosave
         self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._timeout = _read_seconds("REITOS_STOP_TIMEOUT", MAX_S)
-        self.job_end: float = _read_seconds("SLURM_JOB_END_TIME")  # since the epoch; 0 if it is unknown
-        self.share = SCRIPTS_SHARE if host.is_script else KERNELS_SHARE  # of the time that a stop allows
-        self.can_save: Callable[[], bool] = lambda: True  # whether a script may still reach a savepoint
+        self.terms = StopTerms(host.is_script)
         self._sigterm_deadline: float | None = None
         self.finished: Event[[]] = Event()  # between cells, on the kernel's loop
         self.ignores_repeats = host.is_script  # of SIGTERM; see termination.h
@@ -69,14 +76,14 @@ class FinalSave:
     def _seconds_after_sigterm(self) -> float:
         if self._sigterm_deadline is not None:
             return max(1, self._sigterm_deadline - time.monotonic())
-        job_left = self.job_end - time.time()
+        job_left = self.terms.job_end - time.time()
         if 0 < job_left <= JOB_NOTICE_MAX_S:
-            return min(max(job_left, DEFAULT_S), self._timeout or math.inf) * self.share
-        return (self._timeout or DEFAULT_S) * self.share
+            return min(max(job_left, DEFAULT_S), self._timeout or math.inf) * self.terms.share
+        return (self._timeout or DEFAULT_S) * self.terms.share
 
     def _spare_seconds(self, deadline: float) -> float:
         """How long a cell may run on: half of what the stop allows beyond the default."""
-        return max(0, deadline - time.monotonic() - DEFAULT_S * self.share) / 2
+        return max(0, deadline - time.monotonic() - DEFAULT_S * self.terms.share) / 2
 
     def install(self) -> None:
         timer = self._host.timer
@@ -160,7 +167,7 @@ class FinalSave:
         while self._cells.busy and now < min(until, last_start):
             await asyncio.sleep(PROSPECT_POLL_S)
             now = time.monotonic()
-            if not self.can_save():
+            if not self.terms.can_save():
                 continue
             if now + ITERATION_S < started + patience or cell.is_in_loop():
                 until = now + ITERATION_S  # which also bridges the gap between two loops

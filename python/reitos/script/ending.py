@@ -58,7 +58,7 @@ class Ending:
         self.is_finished = False
         self._overdue_notice: str | None = None  # for a stop whose deadline passes now; None before the end
         if script.notices_file:  # a cell has started the script, and its kernel saves afterwards
-            keeper.final_save.share *= KERNELS_SHARE
+            keeper.stop_terms.share *= KERNELS_SHARE
 
     def can_save(self, ranks: RankProcess | None, waits_for_ranks: bool) -> bool:
         """Returns whether the end of an iteration is worth waiting for after SIGTERM. For any thread."""

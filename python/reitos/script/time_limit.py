@@ -103,7 +103,7 @@ class TimeLimit:
 
     def follow(self, cell: RunningCell, is_warned: Callable[[], bool]) -> None:
         """Keeps the cell's schedule informed from now on. See Schedule.is_warned for the second argument."""
-        end = self._keeper.final_save.job_end
+        end = self._keeper.stop_terms.job_end
         if not end and not self._squeue:
             return
         cell.schedule.is_warned = is_warned
@@ -118,7 +118,7 @@ class TimeLimit:
             self._ask_slurm()
         except OSError as error:
             self._keeper.notices.log(f"cannot ask squeue when the job ends: {error}")
-        if end := self._keeper.final_save.job_end:
+        if end := self._keeper.stop_terms.job_end:
             cell.schedule.set_time_left(end - time.time())
         if cell.schedule.is_due_before_limit():
             cell.poll()
@@ -139,6 +139,6 @@ class TimeLimit:
         if end is None:
             self._keeper.notices.log(f"squeue does not say when job {self._job} ends")
             return
-        self._keeper.final_save.job_end = end
+        self._keeper.stop_terms.job_end = end
         if end > now:  # if the script still runs then, the limit may have been extended
             self._next_query = min(self._next_query, end)

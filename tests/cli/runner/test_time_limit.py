@@ -34,8 +34,8 @@ def has_savepoint():
     return bool(service._active.execution.last_name) and kernel.keeper.flush(60)
 
 def await_job_end():
-    wait(lambda: kernel.keeper.final_save.job_end > time.time())
-    return kernel.keeper.final_save.job_end
+    wait(lambda: kernel.keeper.stop_terms.job_end > time.time())
+    return kernel.keeper.stop_terms.job_end
 
 def approach_limit():
     """Moves the last save far into the past, so that the limit is near in comparison."""

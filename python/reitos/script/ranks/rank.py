@@ -341,7 +341,7 @@ class RankProcess:
 
     def _share_job_end(self, board: Board) -> None:
         """Gives all ranks the same time after SIGTERM, although only rank 0 asks Slurm for the job's end."""
-        stop = self._keeper.final_save
+        stop = self._keeper.stop_terms
         if self._job.rank != 0:
             stop.job_end = board.job_end or stop.job_end
         elif stop.job_end != board.job_end:
