@@ -22,7 +22,7 @@ from reitos.autosave.planning.report import Preview
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.service import Autosaver
-from reitos.kernel.final_save import FinalSave
+from reitos.kernel.final_save import FinalSave, StopTerms
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.host import CellInfo, Host
 from reitos.state.common.mark import Mark
@@ -244,6 +244,11 @@ class Keeper:
         """Makes this process check and return files together with the other ranks of its job."""
         self.files.ranks = ranks
         self.autosave.savepoints.gather = ranks.gather
+
+    @property
+    def stop_terms(self) -> StopTerms:
+        """What decides how long a stop may take."""
+        return self.final_save.terms
 
     def catch_sigterm(self) -> None:
         """Installs the handler of SIGTERM again, in case a library has removed it."""

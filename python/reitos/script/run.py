@@ -102,7 +102,7 @@ class Run:
         self._keeper = vars(kernel)["keeper"] = keeper  # for reitos.savepoint()
         self._ending = Ending(keeper, file, control)
         self._time_limit = TimeLimit(keeper)
-        keeper.final_save.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
+        keeper.stop_terms.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
         keeper.identify(kernel_id, data)
         keeper.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
