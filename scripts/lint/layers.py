@@ -169,6 +169,7 @@ PYTHON_ALLOWED = {
     "script": "modules state autosave carry kernel",
     "script/children": "modules state autosave kernel script",
     "script/hook": "modules script",
+    "script/front_ends": "modules state autosave script",
     "script/ranks": "modules state autosave kernel script",
     "script/results": "modules state autosave carry kernel script",
     "script/stepping": "modules state autosave script",

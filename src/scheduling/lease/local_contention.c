@@ -18,7 +18,7 @@
 #define RELEASE_US_PER_GIB SCHED_SECOND
 #define WANTED_AGAIN_US (10 * SCHED_SECOND) /* until a demand is repeated */
 #define LONG_RUN_US (120 * SCHED_SECOND)
-#define OVERDUE_US (5 * SCHED_SECOND)       /* an estimate that is this late is no longer shown */
+#define OVERDUE_US (5 * SCHED_SECOND) /* an estimate that is this late is no longer shown */
 
 static bool is_growing(const struct loan *loan)
 {
