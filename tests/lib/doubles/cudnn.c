@@ -84,3 +84,10 @@ cudnnStatus_t cudnnBackendGetAttribute(void *const descriptor, cudnnBackendAttri
         memset(values, 0, size);
     return CUDNN_STATUS_SUCCESS;
 }
+
+cudnnStatus_t cudnnGetProperty(libraryPropertyType type, int *ret)
+{
+    static const int version[] = {CUDNN_MAJOR, CUDNN_MINOR, CUDNN_PATCHLEVEL};
+    *ret = version[type];
+    return CUDNN_STATUS_SUCCESS;
+}

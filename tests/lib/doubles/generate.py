@@ -100,12 +100,14 @@ CUBLAS = {
 
 CUDNN = {
     "cudnnCreate": "if (FAILS(cudaFree(NULL))) return CUDNN_STATUS_NOT_INITIALIZED; *$0 = malloc(1);",
-    "cudnnCreateTensorDescriptor": "*$0 = malloc(1);",
-    "cudnnDestroy(TensorDescriptor)?": "free($0);",
-    "cudnnSet(Stream|TensorNdDescriptor)|cudnnBackendFinalize": "",
+    "cudnnCreateRNNDataDescriptor": "*$0 = malloc(1);",
+    "cudnnDestroy((Tensor|Dropout|RNN|RNNData)Descriptor)?": "free($0);",
+    "cudnnSet(Stream|TensorNdDescriptor|RNNDataDescriptor)|cudnnBackendFinalize": "",
+    "cudnnDropoutGetStatesSize": "*$1 = 1;",
+    "cudnnGetRNNTempSpaceSizes": "*$4 = 0; if ($5) *$5 = 0;",
     "cudnnGetStream": "*$1 = NULL;",
     r"cudnnGetBatchNormalization\w+Size": "*sizeInBytes = 0;",
-    r"cudnnBackendExecute|cudnnBatchNormalization\w+":
+    r"cudnnBackendExecute|cudnn(BatchNormalization|RNNBackward)\w+":
         "dim3 one = {1, 1, 1};"
         "if (FAILS(cudaLaunchKernel(__func__, one, one, NULL, 0, NULL)))"
         " return CUDNN_STATUS_EXECUTION_FAILED;",
