@@ -11,6 +11,7 @@ is used. Outside a rank that continues, the restored module has its weights and 
 from __future__ import annotations
 
 import collections
+import functools
 import sys
 import weakref
 from collections.abc import Callable
@@ -91,11 +92,35 @@ def find_unsettled() -> str:
     return ""
 
 
+@functools.cache
+def _mode_without_zeros() -> type:
+    """Returns a dispatch mode in which zeros_like() gives an empty tensor on the CPU."""
+    torch = sys.modules["torch"]
+    base: Any = sys.modules["torch.utils._python_dispatch"].TorchDispatchMode
+
+    class WithoutZeros(base):  # type: ignore[misc]
+        @classmethod
+        def _should_skip_dynamo(cls) -> bool:
+            return False  # otherwise the first call imports Dynamo
+
+        def __torch_dispatch__(self, operator: Any, types: Any, args: Any = (), options: Any = None) -> Any:
+            if operator is torch.ops.aten.zeros_like.default:
+                return torch.empty(0, device="cpu")
+            return operator(*args, **(options or {}))
+
+    return WithoutZeros
+
+
 def _read_layout(model: Any, wiring: Wiring) -> list[list[int]]:
-    """This allocates the buckets a second time."""
+    """Returns the indices of the parameters in each bucket. It allocates nothing on the GPU, which may be full.
+
+    Reducer::get_grad_buckets() calls zeros_like() for each bucket. DDP's logging data has the layout too, but
+    only after a later forward pass.
+    """
+    with _mode_without_zeros()():
+        buckets = model.reducer._get_zeros_like_grad_buckets()
     indices = {id(parameter): index for index, parameter in enumerate(wiring.parameters)}
-    return [[indices[id(parameter)] for parameter in bucket.parameters()]
-            for bucket in model.reducer._get_zeros_like_grad_buckets()]
+    return [[indices[id(parameter)] for parameter in bucket.parameters()] for bucket in buckets]
 
 
 def reduce_model(model: Any) -> tuple[Any, ...]:
