@@ -93,6 +93,10 @@ class Needs:
         reached.search()
         return reached
 
+    def search(self) -> Reachable:
+        """Returns all that the rest of the cell can reach."""
+        return self._reached
+
     def reaches(self, value: object) -> bool:
         return id(value) in self._reached.labels
 

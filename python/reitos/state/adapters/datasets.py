@@ -59,7 +59,12 @@ class Pass:
     def __iter__(self) -> Pass:
         return self
 
-    def __next__(self) -> Any:
+    def replay(self) -> None:
+        """Reads a restored pass up to its saved place now, and not at its next use."""
+        if self.count:
+            self._started()
+
+    def _started(self) -> Iterator[Any]:
         if self.items is None:
             method, args, named = self.call
             start = _plain.get(method) or getattr(type(self.dataset), method)  # the adapter may be off
@@ -67,7 +72,10 @@ class Pass:
             if self.count:
                 self._repeat(items)
             self.items = items
-        item = next(self.items)
+        return self.items
+
+    def __next__(self) -> Any:
+        item = next(self._started())
         with PASSES.recording(self):
             self.count, self.checksum = self.count + 1, _extended(self.checksum, item)
         return item

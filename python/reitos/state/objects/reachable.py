@@ -74,6 +74,13 @@ class Reachable:
     def is_complete(self) -> bool:
         return self._position == len(self._queue)
 
+    def instances(self, is_wanted: Callable[[type], bool]) -> list[Any]:
+        """Returns the reached objects of the wanted classes, the nearest first."""
+        wanted = {id(cls) for cls in self.classes if is_wanted(cls)}
+        if not wanted:
+            return []
+        return [value for value in self._queue if id(type(value)) in wanted]
+
     def add(self, value: object, label: str, referrer: object = None) -> None:
         kind = type(value)
         if type(kind) is type and kind in SCALARS:

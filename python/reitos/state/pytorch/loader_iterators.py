@@ -36,7 +36,7 @@ class Tasks:
 
 
 class RestoredLoaderIterator:
-    """Starts the workers when the next batch is requested."""
+    """Starts the workers when the next batch is requested, or at replay()."""
 
     _ARGUMENTS: tuple[object, ...] = ()  # of the real iterator, after the loader
     _loader: Any
@@ -57,6 +57,11 @@ class RestoredLoaderIterator:
 
     def __next__(self) -> object:
         return next(self._started())
+
+    def replay(self) -> None:
+        """Repeats the finished tasks now, if there are any left to repeat."""
+        if vars(self).get("_fingerprints"):
+            self._started()
 
     def _reset(self, loader: Any) -> None:
         """A loader with persistent workers starts its next pass."""
