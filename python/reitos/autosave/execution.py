@@ -103,6 +103,7 @@ class Execution:
         self.has_progressed = False  # this run has taken a savepoint that it can continue from
         self.obstacle: str | None = None  # why there is no later one
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
+        self.caveat: str | None = None  # why its latest resumable savepoint is inexact; see caveats.py
         self.verdict: Verdict | None = None  # see protection.py
         self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints
         self.writable_files: list[str] = []  # that are open in its last exact savepoint
@@ -279,6 +280,8 @@ class AutosaveRecord(Savepoint):
             details["run"] = self._execution.describe_run()
         if isinstance(obstacle, Inexact):
             details["inexact"] = True
+        if self.resumable and self._execution.caveat:
+            details["caveat"] = to_record(self._execution.caveat)
         if verdict := self._execution.loaded:
             details["protection"] = verdict.to_record()
         if self._execution.in_gpu_job:

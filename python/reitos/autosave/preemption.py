@@ -113,7 +113,7 @@ class Preemption:
             return found.why
         if self._cell.protection.rehearsals.has_unchecked_classes():
             return message("check-pending")
-        return execution.inexact
+        return execution.inexact or execution.caveat
 
     def offer(self) -> Offer | None:
         """Returns what stepping aside would cost, or None if the run cannot."""

@@ -27,6 +27,7 @@ from reitos.autosave.obstacles import Inexact
 from reitos.autosave.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
 from reitos.resources import gate
+from reitos.state.common import continue_options
 from reitos.state.common.timers import timers
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.saver import Saver
@@ -85,7 +86,7 @@ class Protection:
         self.list_programs: Callable[[], list[str]] = list  # the keys of the runs in the cell's `!command`
         self._started = time.monotonic()
         self._saved_at = self._started
-        self._cause: str | None = None  # why a savepoint is overdue
+        self._cause: str | None = None  # why a savepoint is overdue or inexact
         self._has_stopped_saving = False
         self._of_children: list[Verdict] = []
         self._stored: Verdict | None = None
@@ -96,8 +97,11 @@ class Protection:
 
     def on_savepoint(self) -> None:
         self._saved_at = time.monotonic()
-        self._cause = None
+        caveat = self._execution.caveat
+        self._cause = caveat
         self._update()
+        if caveat and continue_options.INEXACT not in continue_options.chosen():
+            self._warn_once("caveat", message("savepoints-need-consent", why=caveat))
 
     def on_attempt(self) -> None:
         """Call it after anything that may have found an obstacle."""
@@ -114,7 +118,7 @@ class Protection:
         self._started = self._saved_at = time.monotonic()
         if execution.where is not None:
             execution.loaded = Verdict(CHECKED, "", execution.where, execution.continued_from)
-        self._cause = execution.inexact
+        self._cause = execution.inexact or execution.caveat
         self._update()
 
     def on_failed_continuation(self, why: str) -> None:

@@ -83,6 +83,7 @@ class Autosave:
     point: Point | None = None  # in the timeline, if it is the last of its series
     undo_log: str = ""  # the name of its log; older savepoints lack it
     recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
+    caveat: str | None = None  # why it is inexact although it is resumable; see caveats.py
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -101,6 +102,7 @@ class Autosave:
         if point and point.later_among(map(Point.parse, timeline)):
             point = None
         earlier = [names[other] for other in savepoint_names(key)[:2] if names.get(other, version) < version]
+        caveat = shown["autosave"].get("caveat")
         return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
                    read_place(shown["autosave"]), read_obstacle(shown["autosave"]),
                    saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name or key,
@@ -108,6 +110,7 @@ class Autosave:
                    shown["autosave"].get("gpu_job", False),
                    inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
                    is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
+                   caveat=from_record(caveat) if caveat else None,
                    recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))
 
     def find_verdict(self) -> verdict.Verdict | None:
@@ -291,6 +294,7 @@ class Savepoints:
                 execution.timeline.extend(continued.point, is_exact=not continued.inexact)
             self.offered, open_files.reopening = continued, open_files.Reopening(self.files.locate)
             execution.inexact = continued.inexact
+            execution.caveat = continued.caveat
             if not continued.inexact:
                 execution.where, execution.time = continued.where, continued.time
             execution.continued_from = continued.version

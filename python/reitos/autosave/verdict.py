@@ -21,11 +21,14 @@ UNCHECKED = "unchecked"  # it has a savepoint, which no process has loaded
 CHECKED = "checked"
 WORST_FIRST = FAILED, UNPROTECTED, UNCHECKED, CHECKED
 
+DROPOUT_CODES = {"cudnn-dropout-unsaved", "cudnn-dropout-inherited"}
 OBJECT_CODES = {"value-unsaved", "value-inexact", "needed-variable-not-restored", "loops-not-restored"}
 
 
 def advise(why: str) -> str:
     """Returns what the user can do about a run that is unprotected for this reason."""
+    if has_code(why, DROPOUT_CODES):
+        return message("protect-dropout")
     if has_code(why, OBJECT_CODES):
         return message("protect-object")
     return message("protect-otherwise")

@@ -19,6 +19,7 @@ from reitos.state.pytorch import (
     loader_iterators,
     loader_passes,
     operators,
+    recurrent_dropout,
     torch_options,
     worker_signals,
 )
@@ -66,6 +67,7 @@ adapter.handler("torch._C.Generator")(lambda save, v: save.torch.generator(v))
 adapter.handler("torch.optim.optimizer.Optimizer")(lambda save, v: save.torch.optimizer(v))
 adapter.reducer("torch.Stream")(device_handles.reduce_stream)
 adapter.reducer("torch.Event", "torch._C._CudaEventBase", "torch._C._XpuEventBase")(device_handles.reduce_event)
+adapter.reducer("torch.cuda.graphs.CUDAGraph", "torch.xpu.graphs.XPUGraph")(device_handles.refuse_graph)
 adapter.reducer("torch._C._CudaDeviceProperties", "torch._C._XpuDeviceProperties")(
     device_handles.reduce_properties)
 
@@ -83,6 +85,17 @@ REGISTRATIONS = adapter.patch("torch.library.Library",
 @adapter.on_import("torch")
 def record_registrations(torch: Any) -> None:
     operators.record_calls(REGISTRATIONS, torch.library.Library)
+
+
+adapter.needs(recurrent_dropout.MODULE, "RNNBase._init_flat_weights")
+RECURRENT = adapter.patch("torch.nn.RNNBase._init_flat_weights",
+                          "Notices a recurrent layer with dropout on a GPU, whose random state is not saved.")
+
+
+@adapter.on_import(recurrent_dropout.MODULE)
+def notice_recurrent_layers(module: Any) -> None:
+    RECURRENT.observe(module.RNNBase, "_init_flat_weights",
+                      after=lambda _, layer: recurrent_dropout.check_layer(layer))
 
 
 @adapter.completion(f"{DYNAMO}.OptimizedModule")

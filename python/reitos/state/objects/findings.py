@@ -37,6 +37,7 @@ class Findings:
     owners: dict[str, str] = field(default_factory=dict)  # variable -> library object with an unsaveable part
     incomplete: dict[str, str] = field(default_factory=dict)  # variable -> why; see report_incomplete()
     kinds: set[str] = field(default_factory=set)  # the classes of the objects that were written
+    classes: list[type] = field(default_factory=list)  # those classes themselves, until collecting() ends
 
 
 _current: Findings | None = None
@@ -51,6 +52,7 @@ def collecting() -> Iterator[Findings]:
     finally:
         _current.inexact.clear()  # a save's record must not keep the objects alive
         _current.gaps.clear()
+        _current.classes.clear()
         _current = outer
 
 
@@ -84,6 +86,7 @@ def begin_variable(variable: str) -> None:
 def report_kind(kind: type) -> None:
     if _current is not None:
         _current.kinds.add(str(class_name(kind)))
+        _current.classes.append(kind)
 
 
 def report_gap(variable: str, gap: Gap) -> None:

@@ -1,4 +1,4 @@
-"""PyTorch's streams, events and device properties.
+"""PyTorch's streams, events, graphs and device properties.
 
 After the barrier (device_barrier.py) a stream is idle and an event is complete, so a restore creates new ones.
 Saving asks no driver: the GPU may be released, or have failed.
@@ -89,6 +89,14 @@ def make_event(device: Any, cls: type) -> Any:
         event.synchronize()
         restore_notes.add(LOST_TIMING)
     return event
+
+
+def refuse_graph(graph: Any) -> NoReturn:
+    """Refuses a graph. It holds this process's addresses, and to capture it again would run the user's code.
+
+    It is not declared as a resource, because a cell may continue without a resource that a library holds.
+    """
+    raise Unsaveable(stored_reason("unsaved-gpu-graph"))
 
 
 def reduce_properties(properties: Any) -> Reduced:

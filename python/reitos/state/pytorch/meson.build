@@ -19,6 +19,7 @@ state_files = files(
   'page_locks.py',
   'pinned_memory.py',
   'process_groups.py',
+  'recurrent_dropout.py',
   'replicas.py',
   'shards.py',
   'stream_pool.py',

@@ -98,7 +98,7 @@ def _mode_without_zeros() -> type:
     torch = sys.modules["torch"]
     base: Any = sys.modules["torch.utils._python_dispatch"].TorchDispatchMode
 
-    class WithoutZeros(base):  # type: ignore[misc]
+    class WithoutZeros(base):
         @classmethod
         def _should_skip_dynamo(cls) -> bool:
             return False  # otherwise the first call imports Dynamo
