@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from reitos.autosave import NotResumable, file_guard
+from reitos.autosave import NotResumable, file_guard, loader_replay
+from reitos.autosave.checks import evidence
 from reitos.autosave.clocks.downtime import Downtime
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
@@ -81,6 +82,9 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
 
 def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple[Any, list[str]]:
     """Some differences show only once an object is rebuilt. Between statements, they only cause a notice."""
+    accepts_caveat = autosave.accepts_inexact or continue_options.INEXACT in continue_options.chosen()
+    if autosave.caveat and not accepts_caveat:
+        raise NotResumable(message("savepoint-inexact", why=autosave.caveat))
     with findings.collecting() as found:
         running, notes = restore_variables(checkout, autosave, head)
         inexact = autosave.inexact
@@ -88,8 +92,8 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple
             inexact = Needs(running["frames"], checkout.host.namespace, found, []).find_inexact()
     if inexact and not autosave.accepts_inexact:
         raise NotResumable(message("savepoint-inexact", why=inexact))
-    if inexact:
-        notes.insert(0, message("results-may-differ", why=inexact))
+    if why := inexact or autosave.caveat:
+        notes.insert(0, message("results-may-differ", why=why))
     return running, notes
 
 
@@ -366,4 +370,6 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         attempt.make_plan(present)
         attempt.require_consent()
         attempt.apply(present)
+    if cell.execution.gather is not evidence.alone:
+        loader_replay.replay_and_meet(cell)
     return attempt.begin(output)

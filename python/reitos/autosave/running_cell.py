@@ -455,13 +455,17 @@ class RunningCell:
 
     def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
         """Returns why the cell cannot continue from what was saved at a boundary, and records that."""
-        obstacle = Needs(frames, self.namespace, found, levels).find_obstacle(self._missing())
+        from reitos.autosave import caveats
+        needs = Needs(frames, self.namespace, found, levels)
+        caveat = caveats.find(needs, found)
+        obstacle = needs.find_obstacle(self._missing()) or caveats.as_obstacle(caveat, self.host)
         if obstacle is not None:
             self._obstacles.by_site[site_of(levels)] = obstacle
             self._obstacles.note_in_loop(obstacle, levels)
             return obstacle
         if self.ranks and (temporary := self.ranks.find_obstacle()):
             return temporary  # it is not held against the site
+        self.execution.caveat = caveat
         self._obstacles.note_success(site_of(levels))
         return None
 
