@@ -12,6 +12,7 @@ from typing import Any
 from reitos import _state
 from reitos.autosave.schedule import RESUMABLE_SHARE
 from reitos.kernel import kernel
+from reitos.state.pytorch import replicas
 from reitos.state.pytorch.device_digest import DigestKernel
 
 from . import driver
@@ -49,6 +50,13 @@ def request_savepoint(pauses: list[float] | None = None) -> None:
     cell.watch(library_ready_at=0)
 
 
+def find_doubts() -> list[str]:
+    """Returns why the running cell's last savepoint would not continue exactly. It must have tried one."""
+    execution = _keeper().autosave.running.execution
+    require(execution.where or execution.obstacle, execution.describe())
+    return [str(why) for why in (execution.obstacle, execution.caveat) if why]
+
+
 def cue(first_pid: int, step: int) -> None:
     """Saves and kills the first process. Its successor only reports its steps."""
     if os.getpid() != first_pid:
@@ -84,11 +92,24 @@ def await_round() -> None:
     require(execution.where, execution.describe())
 
 
+def _require_free_buckets() -> None:
+    """Fails if reading the layout of DDP's buckets allocates GPU memory."""
+    cuda = sys.modules["torch"].cuda
+    if not cuda.is_initialized():
+        return
+    before = cuda.memory_stats()["allocation.all.allocated"]
+    for model, wiring in replicas._wirings.items():
+        replicas._read_layout(model, wiring)
+    require(cuda.memory_stats()["allocation.all.allocated"] == before,
+            "reading DDP's buckets allocates memory, so a full GPU would take no savepoint")
+
+
 def cue_ranks(step: int) -> None:
-    """As cue(). It kills rank 1, and torchrun restarts both."""
+    """As cue(). It kills rank 1, and torchrun restarts all."""
     if os.environ["TORCHELASTIC_RESTART_COUNT"] != "0":
         os.write(1, f"continued step {step}\n".encode())
     elif step == SAVE_STEP:
+        _require_free_buckets()
         request_round()
     elif step == KILL_STEP:
         await_round()

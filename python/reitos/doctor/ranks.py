@@ -1,4 +1,4 @@
-"""Checks that a job on two GPUs continues after one rank is killed, and ends as under plain torchrun."""
+"""Checks that a job on several GPUs continues after one rank is killed, and ends as under plain torchrun."""
 
 import json
 import os
@@ -17,7 +17,8 @@ from .child import ProbeError
 from .server import LOG_LINES, Server
 from .session import Result, Session, Skipped, require
 
-RANKS = 2
+RANKS_MIN = 2
+RANKS_MAX = 4  # only with more than two does a sum depend on the algorithm that NCCL chooses
 BACK_ENDS = {"cuda": "nccl", "xpu": "xccl", "cpu": "gloo"}
 STOP_S = 45  # torchrun kills its ranks after 30
 
@@ -33,10 +34,10 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
         process.wait(STOP_S)
 
 
-def _torchrun(restarts: int) -> list[str]:
+def _torchrun(ranks: int, restarts: int) -> list[str]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    return [sys.executable, "-m", "torch.distributed.run", f"--nproc-per-node={RANKS}",
+    return [sys.executable, "-m", "torch.distributed.run", f"--nproc-per-node={ranks}",
             f"--max-restarts={restarts}", "--master-addr=127.0.0.1", f"--master-port={port}", "job.py"]
 
 
@@ -55,7 +56,7 @@ def _run(session: Session, server: Server, command: list[str], purpose: str) -> 
         process = subprocess.Popen(command, cwd=server.home / "test", env=server.env, stdin=subprocess.DEVNULL,
                                    stdout=file, stderr=file, start_new_session=True)
     session.cleanup.callback(_stop, process)
-    limit = 3 * session.timeout  # the launcher starts, and the ranks do so twice
+    limit = 3 * session.timeout + workloads.SHORT_TIMEOUT_S  # the launcher starts, and the ranks do so twice
     with suppress(subprocess.TimeoutExpired):
         process.wait(limit)
     output = log.read_text(errors="replace")
@@ -63,42 +64,44 @@ def _run(session: Session, server: Server, command: list[str], purpose: str) -> 
         raise _fail(f"cannot {purpose} within {limit} s (see --timeout)", output)
     if process.returncode != 0:
         raise _fail(f"cannot {purpose}", output)
-    results = [server.home / f"test/result{rank}.json" for rank in range(RANKS)]
+    results = sorted(server.home.glob("test/result*.json"))
     observed = [json.loads(path.read_text()) for path in results]
     for path in results:
         path.unlink()
     return observed, output
 
 
-def _find_back_end(session: Session) -> str:
+def _count_ranks(session: Session) -> int:
     if not session.device:
         raise Skipped("needs PyTorch and a usable GPU")
     if session.device["test_double"]:
         raise Skipped("the test doubles cannot run NCCL")
     with closing(session.start()) as child:
-        if child.call(pytorch.count_devices, session.device["type"]) < RANKS:
-            raise Skipped("needs two GPUs")
-    return BACK_ENDS[session.device["type"]]
+        devices: int = child.call(pytorch.count_devices, session.device["type"])
+    if devices < RANKS_MIN:
+        raise Skipped("needs two GPUs")
+    return min(devices, RANKS_MAX)
 
 
 def check_ranks(session: Session) -> Result:
-    back_end = _find_back_end(session)
-    label = f"two ranks with {back_end}"
+    ranks = _count_ranks(session)
+    back_end = BACK_ENDS[session.device["type"]]
+    label = f"{ranks} ranks with {back_end}"
     server = Server(session.cleanup, session.timeout, **workloads.DETERMINISTIC, **workloads.NO_TIMER)
     (server.home / "test/job.py").write_text(
         f"device, back_end = {session.device['type']!r}, {back_end!r}\n{workloads.COMMON}{workloads.RANKS}")
     try:
-        expected, _ = _run(session, server, _torchrun(0), f"train {label} in plain Python")
+        expected, _ = _run(session, server, _torchrun(ranks, 0), f"train {label} in plain Python")
     except ProbeError as error:
         return Result("warning", str(error), {"log": error.log})
-    command = [find_program("reitos"), "run", "--resume", "--", *_torchrun(1), "--kill"]
+    command = [find_program("reitos"), "run", "--resume", "--", *_torchrun(ranks, 1), "--kill"]
     found, output = _run(session, server, command, f"continue {label}")
     steps = [int(step) for step in re.findall(r"continued step (\d+)", output)]
     if not steps or min(steps) <= workloads.SAVE_STEP:
         raise _fail(f"{label} did not continue at their savepoint", output)
     if found == expected:
         return Result("ok", f"one of {label} was killed; the job continued, and equals plain Python's")
-    repeated, _ = _run(session, server, _torchrun(0), f"train {label} in plain Python")
+    repeated, _ = _run(session, server, _torchrun(ranks, 0), f"train {label} in plain Python")
     wrong = {part for ours, first, second in zip(found, expected, repeated, strict=True)
              for part in first if ours[part] != first[part] == second[part]}
     require(not wrong, f"{label} continued, and differ from plain Python's in: {', '.join(sorted(wrong))}")

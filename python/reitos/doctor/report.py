@@ -16,6 +16,7 @@ ASSUMPTIONS = (
     ("A copy to pinned memory has arrived once the device is synchronized", "training"),
     ("The digest kernel's PTX computes what its C source does", "digest"),
     ("A graph capture can be detected without invalidating it", "graph"),
+    ("Setting the GPU's generator does not restore the dropout of a recurrent layer", "recurrent"),
     ("cuInit takes no device memory, and NVML lists only processes that have a context", "init"),
     ("Device and context queries block while a process is checkpointed", "queries"),
     ("The runtime's calls through an export table do not block while a process is checkpointed", "pytorch"),

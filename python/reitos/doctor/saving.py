@@ -138,6 +138,25 @@ def check_quantized(session: Session) -> Result:
     return Result("ok", "a model that torchao has quantized survives a crash")
 
 
+def find_doubts(notebook: Notebook, body: str) -> list[str]:
+    """Returns why a loop with this body would not continue exactly."""
+    notebook.run(workloads.DOUBTED_LOOP.format(body=body), f"take a savepoint in a loop that calls {body}")
+    return list(notebook.evaluate("doubts", "read the savepoint's state"))
+
+
+def check_recurrent(session: Session) -> Result:
+    setup = common_setup(session) + workloads.RECURRENT
+    if session.device["type"] != "cuda":
+        raise Skipped("needs CUDA or ROCm")
+    notebook = open_notebook(session, setup, **NO_TIMER)
+    if notebook.evaluate("generator_repeats_dropout()", "run a recurrent layer"):
+        return Result("warning", "the GPU's generator repeats a recurrent layer's dropout here, so such "
+                      "savepoints may be called inexact without need")
+    require(find_doubts(notebook, "layer(x)"),
+            "a recurrent layer's dropout has a state of its own, but the savepoint counts as exact")
+    return Result("ok", "a recurrent layer's dropout has a state of its own, and the savepoint is inexact")
+
+
 def check_graph(session: Session) -> Result:
     setup = common_setup(session) + workloads.LAYERS
     if session.device["type"] != "cuda":
@@ -147,7 +166,9 @@ def check_graph(session: Session) -> Result:
     is_right = notebook.evaluate("y.cpu().allclose(expected.cpu(), atol=1e-3)", "read the graph's result")
     require(is_right or session.device["test_double"], "the captured graph computes a wrong result")
     notebook.save()
-    return Result("ok", "a savepoint that falls due during a graph capture does not disturb it")
+    require(find_doubts(notebook, "graph.replay()"), "a loop that replays a graph wrongly counts as saved")
+    return Result("ok", "a savepoint that falls due during a graph capture does not disturb it, and a loop "
+                  "that replays the graph is reported as not saved")
 
 
 def check_assert(session: Session) -> Result:
@@ -189,4 +210,4 @@ def check_speed(session: Session) -> Result:
 CHECKS = {"device": check_device, "training": check_training, "digest": check_digest, "speed": check_speed,
           "expandable": check_expandable, "async": check_asynchronous, "compile": check_compiled,
           "graph": check_graph, "quantized": check_quantized, "assert": check_assert, "ranks": check_ranks,
-          "locking": check_locking}
+          "recurrent": check_recurrent, "locking": check_locking}

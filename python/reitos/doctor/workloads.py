@@ -7,6 +7,7 @@ compared: the former depend on all other state, and the latter are also meaningf
 from dataclasses import dataclass, field
 
 STEPS, SAVE_STEP, KILL_STEP = 12, 4, 7  # the savepoint is in the middle of the first of two epochs
+SHORT_TIMEOUT_S = 20  # of one process group; a rank's loader takes longer to replay
 DETERMINISTIC = {"CUBLAS_WORKSPACE_CONFIG": ":4096:8"}
 NO_TIMER = {"REITOS_AUTOSAVE_INTERVAL": "3600"}  # so that the requested savepoint is the only one
 
@@ -69,18 +70,32 @@ gpu.synchronize()
 
 # A whole script, after COMMON. Its caller also defines `back_end`.
 RANKS = f"""
-import json, os, sys, torch.distributed as dist
+import datetime, json, os, sys, time, torch.distributed as dist
 from torch import nn
 rank, cue = int(os.environ['RANK']), lambda step: None
 if '--kill' in sys.argv:
     from reitos.doctor.in_kernel import cue_ranks as cue
 gpu.set_device(rank)
-dist.init_process_group(back_end)
+dist.init_process_group(back_end, device_id=torch.device(device, rank) if device == 'cuda' else None)
+hasty = dist.new_group()
+dist.all_reduce(torch.ones(1).to(device), group=hasty)
+set_timeout = getattr(dist, 'set_timeout', None) or dist.distributed_c10d._set_pg_timeout
+set_timeout(datetime.timedelta(seconds={SHORT_TIMEOUT_S}), hasty)
+
+def collate(rows):
+    if rank == 1 and rows == [0] and os.environ['TORCHELASTIC_RESTART_COUNT'] != '0':
+        time.sleep({SHORT_TIMEOUT_S + 5})
+    return rows[0]
+
+loader = torch.utils.data.DataLoader(range({STEPS}), num_workers=1, collate_fn=collate,
+                                     multiprocessing_context='fork')
 net = nn.Sequential(nn.Linear(512, 640), nn.BatchNorm1d(640), nn.Dropout(0.2), nn.Linear(640, 8)).to(device)
 model = nn.parallel.DistributedDataParallel(net, device_ids=None if device == 'cpu' else [rank])
 optimizer, losses = torch.optim.AdamW(model.parameters()), []
 torch.manual_seed(1 + rank)
-for step in range({STEPS}):
+for step in loader:
+    if step == {SAVE_STEP + 1}:
+        dist.all_reduce(torch.ones(1).to(device), group=hasty)
     loss = nn.functional.mse_loss(model(torch.randn(64, 512).to(device)), torch.randn(64, 8).to(device))
     loss.backward()
     optimizer.step()
@@ -91,6 +106,8 @@ for step in range({STEPS}):
 with open(f'result{{rank}}.json', 'w') as file:
     json.dump({{'weights': digest(net.state_dict().values()), 'losses': digest(losses),
                'random state': digest([getattr(gpu, 'get_rng_state', torch.get_rng_state)()]),
+               'time-out': str(hasty._get_backend(torch.device(device)).options._timeout),
+               'device of the group': [str(dist.group.WORLD.bound_device_id), gpu.current_device()],
                'devices': [str(tensor.device) for tensor in net.parameters()]}}, file)
 dist.destroy_process_group()
 """
@@ -131,6 +148,26 @@ with gpu.graph(graph, stream=side):
         y = layer(y)
         in_kernel.request_savepoint()
 graph.replay()
+"""
+
+RECURRENT = """
+layer, x = torch.nn.LSTM(32, 256, 2, dropout=0.5).to(device), torch.randn(8, 4, 32).to(device)
+
+def generator_repeats_dropout():
+    layer(x)
+    state = gpu.get_rng_state()
+    first = digest([layer(x)[0]])
+    gpu.set_rng_state(state)
+    return digest([layer(x)[0]]) == first
+"""
+
+# Leaves in `doubts` why a loop with the given body would not continue exactly.
+DOUBTED_LOOP = """
+for step in range(3):
+    {body}
+    if step == 1:
+        in_kernel.request_savepoint()
+doubts = in_kernel.find_doubts()
 """
 
 OUT_OF_BOUNDS = "x[torch.tensor([1000]).to(device)]; gpu.synchronize()"

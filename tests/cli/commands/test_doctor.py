@@ -11,7 +11,7 @@ from doctor_command import attach_gpus, doctor
 from waiting import wait_until
 
 SAVING = ("device", "training", "digest", "speed", "expandable", "async", "compile", "graph", "quantized",
-          "assert", "ranks")
+          "assert", "ranks", "recurrent")
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ def read_report(cli):
 
 
 @pytest.mark.parametrize("name", quick_and_extended(
-    ["training", "expandable", "async", "graph", "assert"], ["training"]))
+    ["training", "expandable", "async", "graph", "recurrent", "assert"], ["training"]))
 def test_passes_on_the_doubles(cli, name):
     cuda = attach_gpus(cli)
     result = check(cli, name)

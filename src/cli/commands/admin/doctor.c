@@ -20,9 +20,9 @@
 #define GPU_REPORT "reitos-gpu-report.json"
 
 static const char gpu_checks[] =
-    "device|training|digest|speed|expandable|async|compile|graph|quantized|assert|ranks|locking|"
-    "driver|init|checkpoint|queries|gate|pytorch|remap|selftest|sharing|memory|moves|kill|trap|"
-    "energy|helper|notebooks";
+    "device|training|digest|speed|expandable|async|compile|graph|quantized|assert|ranks|recurrent|"
+    "locking|driver|init|checkpoint|queries|gate|pytorch|remap|selftest|sharing|memory|moves|kill|"
+    "trap|energy|helper|notebooks";
 
 struct doctor {
     const struct cli *cli;
