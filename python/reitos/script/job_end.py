@@ -33,8 +33,9 @@ RECORD_NAME = re.compile(r"[\w.]+-[0-9a-f]{10}(-\d+)?\.(done|files|address)")
 
 
 def _remove(path: str) -> None:
-    with contextlib.suppress(FileNotFoundError):  # another node's attempt was first
+    with contextlib.suppress(FileNotFoundError):  # another task's attempt was first
         if os.path.isdir(path) and not os.path.islink(path):
+            shutil.rmtree(path, ignore_errors=True)  # two that remove it at once would otherwise both give up
             shutil.rmtree(path)
         else:
             os.unlink(path)
@@ -106,7 +107,19 @@ def _stop_members(attempt: Attempt, is_relayed: bool) -> None:
         time.sleep(POLL_S)
 
 
+def _has_ranks_elsewhere(path: str) -> bool:
+    """Returns whether an attempt has unfinished ranks on another host, whose locks may not show here."""
+    try:
+        members = Attempt(path).members()
+    except (OSError, ValueError, TypeError):  # it is starting or ending, or its records are damaged
+        return False
+    host = os.uname().nodename
+    return any(each.size > 1 and each.host != host and os.path.exists(each.run_file) for each in members)
+
+
 def _is_abandoned(path: str, attempt: Attempt) -> bool:
+    if _has_ranks_elsewhere(path):
+        return False
     try:
         with open(f"{path}/running", "r+b") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -12,6 +12,9 @@ from rank_jobs import DDP, RANK_FROM_TASK
 from waiting import scaled
 
 sys.path.insert(0, str(BUILD / "python"))
+
+from reitos.script import job_end
+from reitos.script.job import Attempt, Member
 from reitos.script.ranks import tasks
 from reitos.script.ranks.store import LauncherStore
 from reitos.wording.messages import message
@@ -175,6 +178,20 @@ def test_a_command_that_has_succeeded_starts_again_from_its_beginning(job, shell
     assert shell(f"{RUN} bash job.sh").returncode == 0
     assert (job.work / "log0").read_text().split() == list("01234" * 2)
     assert not list(job.work.glob("*.resume*"))
+
+
+def test_an_attempt_on_another_host_stays_even_if_its_lock_does_not_show(tmp_path):
+    for name in "other", "own":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "job").write_text("pid=1")
+    (tmp_path / "other/running").touch()
+    os.utime(tmp_path / "other/running", (1, 1))
+    own, other = Attempt(f"{tmp_path}/own"), Attempt(f"{tmp_path}/other")
+    run_file = tmp_path / "train.rank1.resume"
+    other.record(Member("train.rank1", "another-host", 1, "1", "", run_file=str(run_file), size=2))
+    assert job_end._is_abandoned(other.path, own)
+    run_file.touch()
+    assert not job_end._is_abandoned(other.path, own)
 
 
 @pytest.mark.parametrize(("script", "why"), [
