@@ -5,6 +5,7 @@ import lightning
 import torch
 import torchmetrics
 from omegaconf import OmegaConf
+from step_times import report
 
 
 class Data(lightning.LightningDataModule):
@@ -33,7 +34,7 @@ class Classifier(lightning.LightningModule):
         loss = torch.nn.functional.cross_entropy(self.network(batch[0]), batch[1])
         self.log("loss", loss, on_epoch=True)
         if self.global_step % 20 == 0:
-            print("step", self.global_step // 20, loss.item(), flush=True)
+            report(self.global_step // 20, loss.item())
         return loss
 
     def validation_step(self, batch):

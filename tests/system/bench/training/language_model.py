@@ -3,6 +3,7 @@
 import itertools
 
 import torch
+from step_times import report
 from transformers import AutoModelForCausalLM
 
 torch.manual_seed(0)
@@ -14,4 +15,4 @@ for step in itertools.count():
     loss = model(batch, labels=batch).loss
     loss.backward()
     optimizer.step()
-    print("step", step, loss.item(), flush=True)
+    report(step, loss.item())

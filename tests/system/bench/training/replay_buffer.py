@@ -6,6 +6,7 @@ import random
 
 import numpy as np
 import torch
+from step_times import report
 
 CAPACITY, FEATURES, ACTIONS = 100_000, 32, 4
 random.seed(0)
@@ -43,4 +44,4 @@ for update in itertools.count():
     state = act(state)
     loss = learn()
     if update % 50 == 0:
-        print("step", update // 50, loss, flush=True)
+        report(update // 50, loss)
