@@ -91,6 +91,7 @@ class Protection:
         self._of_children: list[Verdict] = []
         self._stored: Verdict | None = None
         self._topics: set[str] = set()  # that have had their notice
+        self._has_warned_of_gap = False
         self._is_closed = False
 
     # ---- events of the main thread ----
@@ -102,6 +103,8 @@ class Protection:
         self._update()
         if caveat and continue_options.INEXACT not in continue_options.chosen():
             self._warn_once("caveat", message("savepoints-need-consent", why=caveat))
+        elif self._has_warned_of_gap and self._cell.host.is_script and is_enabled():
+            self._warn_once("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
 
     def on_attempt(self) -> None:
         """Call it after anything that may have found an obstacle."""
@@ -150,6 +153,7 @@ class Protection:
             notice = message("savepoints-inexact", why=why)
         else:
             notice = message("savepoints-lacking", why=why)
+        self._has_warned_of_gap = True
         self._warn_once(topic_of(why), losses.join([notice, verdict.advise(why)], " "))
 
     def stop_saving(self, why: str) -> None:

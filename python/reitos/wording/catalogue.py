@@ -562,6 +562,7 @@ TEXTS = {
     "saved-place-ambiguous": "it was saved in {statement}{where}, which cannot be told from a similar line of the corrected code",
     "saved-place-gone": "it was saved in {statement}{where}, which the corrected code no longer has",
     "saved-without-launcher": "they were taken by a single process, without a launcher",
+    "savepoint-after-all": "A savepoint has now been taken, so that obstacle has passed.",
     "savepoint-copying": "The last savepoint is stored on this machine, and is still being copied to the mirror. If the machine goes first, another one repeats the work since the last savepoint that has arrived.",
     "savepoint-expired": "it has expired",
     "savepoint-in-reserve": "Starting from the beginning, with the files as they are. The last run went on long after its savepoint from {time}, and wrote {files}. To continue there instead, stop this attempt before its first savepoint, and repeat the command with REITOS_CONTINUE=stale.",

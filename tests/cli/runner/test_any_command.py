@@ -265,6 +265,27 @@ def test_children_are_refused_with_the_remedy(cli):
         wait_until(lambda: "`reitos run --resume -- COMMAND`" in (cli.home / "err").read_text(), "the remedy")
 
 
+def test_a_savepoint_withdraws_the_warning_that_there_is_none(cli):
+    write(cli, {"a.py": """import os, threading, time
+lock = threading.Lock()
+with lock:
+    while not os.path.exists("warned"):
+        time.sleep(0.01)
+while True:
+    time.sleep(0.01)
+"""})
+    cli.env.update(REITOS_STATE_AUTOSAVE="0.1", REITOS_PROTECTION_CHECKS="on")
+    errors = cli.home / "err"
+    with open(errors, "w") as err, cli.start("run", "a.py", "--resume", stderr=err) as run:
+        try:
+            wait_until(lambda: "lock that is held" in errors.read_text(), "the warning")
+            assert "has passed" not in errors.read_text()
+            (cli.work / "warned").touch()
+            wait_until(lambda: "has passed" in errors.read_text(), "its withdrawal")
+        finally:
+            run.kill()
+
+
 def test_a_step_is_skipped_while_the_next_extends_its_log(cli):
     write(cli, {"first.py": f"{CUES}\nfor _ in 'ab': save_if(True, 'first')\n"
                             "with open('log', 'w') as log: log.write('head ')\nprint('first')",
