@@ -17,6 +17,16 @@ static PyObject *string(const uint8_t *p, size_t n)
     return PyUnicode_DecodeUTF8((const char *)p, (Py_ssize_t)n, "surrogatepass");
 }
 
+/* Takes over the reference to `v`, which may be NULL. */
+static PyObject *translated(struct dec *d, PyObject *v)
+{
+    if (!v || !d->translate)
+        return v;
+    PyObject *result = PyObject_CallFunctionObjArgs(d->translate, v, NULL);
+    Py_DECREF(v);
+    return result;
+}
+
 /* ---- records without children ---- */
 
 static PyObject *copy_bytes(uint8_t op, const uint8_t *p, size_t n)
@@ -128,9 +138,9 @@ PyObject *dec_leaf(struct dec *d, const struct state_rec *r)
     case SOP_NAN:
         return number(r);
     case SOP_STR:
-        return string(r->data, r->len);
+        return translated(d, string(r->data, r->len));
     case SOP_NAME:
-        return interned(r);
+        return translated(d, interned(r));
     case SOP_GLOBAL:
     case SOP_MODULE:
         return by_reference(d, r);
@@ -139,7 +149,7 @@ PyObject *dec_leaf(struct dec *d, const struct state_rec *r)
     case SOP_BIGSTR:
     case SOP_BIGBYTES:
     case SOP_BIGBYTEARRAY:
-        return bytes_like(d, r);
+        return translated(d, bytes_like(d, r));
     default:
         return constant(r->op);
     }
@@ -307,7 +317,7 @@ static int accept_call(struct dec *d, struct dframe *f, PyObject *v)
     }
     PyObject *obj = NULL;
     if (PyTuple_CheckExact(v))
-        obj = PyObject_CallObject(f->a, v);
+        obj = translated(d, PyObject_CallObject(f->a, v));
     else
         PyErr_SetString(PyExc_TypeError, "arguments are no tuple");
     d->segs[f->seg].foreign = true;
@@ -369,6 +379,7 @@ static int accept_array(struct dec *d, struct dframe *f, PyObject *v)
     if (f->rec.op == SOP_VIEW || f->i == 0) {
         PyObject *obj =
             f->rec.op == SOP_VIEW ? dec_view(&f->rec, f->a, v) : dec_array(d, &f->rec, v);
+        obj = translated(d, obj);
         dec_made(d, f, obj);
         rc = obj ? 0 : -1;
     } else {

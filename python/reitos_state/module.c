@@ -345,6 +345,10 @@ static int restore_ambient(struct dec *d, PyObject *options)
             return -1;
         PyObject *done = v ? PyObject_CallFunctionObjArgs(take, v, NULL) : NULL;
         Py_XDECREF(v);
+        if (done && !d->translate && PyCallable_Check(done)) {
+            Py_INCREF(done);
+            d->translate = done;
+        }
         Py_XDECREF(done);
         if (v && !done)
             return -1;
@@ -484,6 +488,7 @@ static PyObject *decode_image(struct state_image *img, int fd, PyObject *globals
                    (info && dec_info(&d, info) < 0) || bind(globals, values) < 0))
         Py_CLEAR(report);
     dec_clear(&d);
+    Py_XDECREF(d.translate);
     Py_XDECREF(values);
     return report;
 }
@@ -639,6 +644,8 @@ static PyMethodDef methods[] = {
      "the other files that the image needs. 'buffers' and 'info' learn of this state as they do\n"
      "in encode(), so that the next image can tell differences from it. 'stay': a set of names\n"
      "that are left as they are; none of the others may share objects with them.\n"
+     "If 'ambient' returns a function, each text, bytes, array and result of a constructor is\n"
+     "replaced by what that returns for it. It must return an array of objects unchanged.\n"
      "'remedy'(report, [(place, name, value)]): whether to try the missing names again.\n"
      "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h)."},
     {"host_buffers", state_host_buffers, METH_O, "host_buffers(buffers): see remap.h"},

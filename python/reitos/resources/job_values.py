@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping
 
 Values = dict[str, str]  # the kind of each value, such as {"48151": "job"}
 
@@ -20,6 +21,14 @@ VARIABLES_BY_KIND = {
     "port": ("MASTER_PORT",),
     "scratch": ("TMPDIR", "SLURM_TMPDIR", "LOCAL_SCRATCH", "LSCRATCH", "PBS_JOBFS", "_CONDOR_SCRATCH_DIR"),
 }
+# At some sites these name a job's own folder. Elsewhere they are a user's lasting folder, or a setting.
+SITE_SCRATCH_VARIABLES = ("SCRATCH", "SCRATCHDIR", "SCRATCH_DIR", "LOCALSCRATCH", "JOBSCRATCH", "JOB_SCRATCH",
+                          "L_SCRATCH_JOB", "SLURM_SCRATCH", "SLURM_JOB_TMPDIR", "SNIC_TMP", "SGE_LOCALDIR")
+SCRATCH_VARIABLES = *VARIABLES_BY_KIND["scratch"], *SITE_SCRATCH_VARIABLES
+LAYOUT_VARIABLES = {"LOCAL_RANK", "LOCAL_WORLD_SIZE", "GROUP_RANK", "NODE_RANK", "SLURM_LOCALID",
+                    "SLURM_NODEID", "SLURM_NTASKS_PER_NODE", "SLURM_GPUS_ON_NODE", "MPI_LOCALRANKID",
+                    "MPI_LOCALNRANKS", "OMPI_COMM_WORLD_LOCAL_RANK", "OMPI_COMM_WORLD_LOCAL_SIZE",
+                    "MV2_COMM_WORLD_LOCAL_RANK"}
 PLACEMENT = re.compile(
     r"_|PWD|OLDPWD|SHLVL|PS1|TMPDIR|LC_CTYPE|HOSTNAME|(LD_LIBRARY_|PYTHON|MAN|MODULE)?PATH|OMP_NUM_THREADS"
     r"|((LOCAL|GROUP|ROLE|NODE)_)?(RANK|WORLD_SIZE)|ROLE_NAME|(\w+_)?(VISIBLE_DEVICES|PORT|ADDR|JOB_?ID)"
@@ -47,12 +56,24 @@ def is_setting(name: str) -> bool:
     return not PLACEMENT.fullmatch(name) and not OF_THE_SESSION.fullmatch(name)
 
 
+def scratch_folders(environ: Mapping[str, str]) -> dict[str, str]:
+    """Returns the job's scratch folders, by variable."""
+    folders = {}
+    for name in SCRATCH_VARIABLES:
+        folder = environ.get(name, "").rstrip("/")
+        is_lasting = name in SITE_SCRATCH_VARIABLES and os.path.basename(folder) == environ.get("USER")
+        if os.path.isabs(folder) and not is_lasting:
+            folders[name] = folder
+    return folders
+
+
 def present() -> Values:
     """Returns the values of this process's job."""
     values = {os.uname().nodename: "host"}
     for kind, names in VARIABLES_BY_KIND.items():
         for name in names:
             values[os.environ.get(name, "").rstrip("/")] = kind
+    values.update(dict.fromkeys(scratch_folders(os.environ).values(), "scratch"))
     if "SGE_ROOT" in os.environ:  # elsewhere, JOB_ID may be the user's own number of a setting
         values[os.environ.get("JOB_ID", "")] = "job"
     for value, kind in list(values.items()):

@@ -12,6 +12,7 @@ inputs_files = files(
   'record.py',
   'recorder.py',
   'run_inputs.py',
+  'scratch_files.py',
   'sites.py',
   'variable_reads.py',
 )

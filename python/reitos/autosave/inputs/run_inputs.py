@@ -25,6 +25,7 @@ from reitos.autosave.inputs.completion import Completion
 from reitos.autosave.inputs.file_changes import Comparison, FileChanges
 from reitos.autosave.inputs.file_states import FolderState
 from reitos.autosave.inputs.record import Record, Variable, is_secret
+from reitos.autosave.inputs.scratch_files import ScratchFiles
 from reitos.autosave.inputs.sites import RunningCall, is_read_by_loop
 from reitos.autosave.planning.changes import ChangePlan
 from reitos.resources import job_values
@@ -48,6 +49,7 @@ class RunInputs:
         assert recorder.current is not None
         self._recorder = recorder.current
         self._files = files
+        self._scratch = ScratchFiles()
         self._completion = Completion(self._recorder, time.time_ns())
         self._recorder.note_native_inputs(source, arguments.given.words)
         self.command_line = arguments.given  # with which the run's state was computed
@@ -69,7 +71,8 @@ class RunInputs:
     def capture(self) -> dict[str, Any]:
         """Returns the entry "inputs" of a savepoint. Its keys are part of the stored format."""
         return {**self._completion.capture(), "arguments": arguments.masked(self.command_line.words),
-                "job": job_values.present() | self.command_line.job, "packages": packages.capture_imported()}
+                "job": job_values.present() | self.command_line.job, "packages": packages.capture_imported(),
+                "scratch": self._scratch.capture(self._recorder.record)}
 
     # ---- comparing ----
 
@@ -81,6 +84,7 @@ class RunInputs:
         self._variables = self._find_variables(present_job)
         self._file_changes = self._find_files(running.get("written") or {}, present_job, gather)
         plan.changes += lines.of_packages(running.get("inputs", {}).get("packages"))
+        self._scratch.draft(running.get("inputs", {}), plan, gather)
         changed = ChangedInputs()
         if self._as_saved:
             return changed
@@ -151,7 +155,7 @@ class RunInputs:
 
     def commit(self, running: dict[str, Any], ask: older_savepoints.Ask, parent: int | None) -> list[str]:
         """Adopts what draft() has found, and returns notices. `parent` is the version before the cell."""
-        notes = self._commit_files()
+        notes = self._scratch.commit() + self._commit_files()
         for name in self._variables:
             variable = self._saved.variables[name]
             if not self._as_saved:

@@ -19,6 +19,7 @@ from typing import Any, Protocol
 from reitos.autosave.files import module_files
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
+from reitos.resources import job_values
 
 # These read a variable because their caller has named it.
 MEDIATORS = {"os", "collections", "_collections_abc", "posixpath", "string", "re", "configparser"}
@@ -66,6 +67,13 @@ def _find_reader(frame: types.FrameType | None) -> types.FrameType | None:
     return None
 
 
+def _is_launch_code(frame: types.FrameType | None) -> bool:
+    """Returns whether REITOS or PyTorch has asked os.environ."""
+    while frame is not None and package_of(frame) in MEDIATORS:
+        frame = frame.f_back
+    return frame is not None and package_of(frame) in ("reitos", "torch")
+
+
 def _constants(values: tuple[object, ...]) -> Iterator[object]:
     for value in values:
         if isinstance(value, types.CodeType):
@@ -98,6 +106,8 @@ class VariableReads:
 
     def __init__(self) -> None:
         self.listener: Listener | None = None
+        self.has_read_layout = False  # the program or a library has asked for this rank's place on its host
+        self.scratch_variables: set[str] = set()  # that the program has read
         self._listed: dict[str, str] = {}  # the very strings that the last listing has given out
         self._last_lister: types.CodeType | None = None
         self._is_compiling = _is_never_compiling
@@ -139,8 +149,19 @@ class VariableReads:
             return
         with ENVIRONMENT.recording():
             method = sys._getframe(2)
-            if method.f_code.co_name == "__getitem__" and (reader := _find_reader(method)):
+            if method.f_code.co_name != "__getitem__":
+                return
+            if name in job_values.LAYOUT_VARIABLES and not _is_launch_code(method):
+                self.has_read_layout = True
+            if reader := _find_reader(method):
+                self._note_placement(name)
                 listener.on_variable(str.__str__(name), reader)
+
+    def _note_placement(self, name: str) -> None:
+        if name in job_values.LAYOUT_VARIABLES:
+            self.has_read_layout = True
+        elif name in job_values.SCRATCH_VARIABLES:
+            self.scratch_variables.add(name)
 
     def _on_listed(self, name: str) -> None:
         listener = self.listener
@@ -153,6 +174,7 @@ class VariableReads:
                 return
             self._last_lister = reader.f_code
             for word in _names_near(reader):
+                self._note_placement(word)
                 if word.endswith("_") or "startswith" in reader.f_code.co_names:
                     listener.on_prefix(word)
                 else:

@@ -18,6 +18,7 @@ state_files = files(
   'patches.py',
   'registries.py',
   'replaced_code.py',
+  'scratch_folders.py',
   'secret_files.py',
   'secret_stores.py',
   'secret_values.py',

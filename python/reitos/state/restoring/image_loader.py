@@ -2,14 +2,15 @@
 
 import functools
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, Report
-from reitos.state.objects import load_notes, restored_threads
-from reitos.state.process import ambient, library_state, modules, packages, traits
+from reitos.state.objects import load_notes, open_files, restored_threads
+from reitos.state.process import ambient, library_state, modules, packages, scratch_folders, traits
 from reitos.state.pytorch import displaced, process_groups
 from reitos.state.restoring import reloaded, starting_values
+from reitos.state.restoring.scratch_paths import ScratchPaths
 
 IMPORT_ERRORS = "ImportError: ", "ModuleNotFoundError: ", "AttributeError: "
 
@@ -34,6 +35,20 @@ def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[i
     return bool(additions)
 
 
+def _follow_scratch(state: dict[str, Any]) -> ScratchPaths | None:
+    """Updates the ambient state of a script that continues. Returns what updates its variables, if needed."""
+    saved = state.get("starting_values", {}).get("scratch")
+    if not saved or open_files.reopening is None:
+        return None
+    scratch_folders.moves = scratch_folders.find_moves(saved)
+    if all(move.new == move.old and move.variable == "TMPDIR" for move in scratch_folders.moves):
+        return None  # as outside a cluster; another folder may have been emptied, so its use is noted
+    paths = ScratchPaths(scratch_folders.moves)
+    for part in state.keys() & ambient.EARLY:
+        state[part] = paths.in_plain_data(state[part])
+    return paths
+
+
 def _select_device(state: dict[str, Any]) -> None:
     """Selects a rank's GPU before its groups and pinned tensors are made, which would otherwise use GPU 0.
 
@@ -55,15 +70,21 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
     from reitos import _state
     state: dict[str, Any] = {}
     said: list[str] = []
+    scratch: ScratchPaths | None = None
 
-    def before(captured: dict[str, Any]) -> None:  # where modules are found, and what their imports read
+    def before(captured: dict[str, Any]) -> Callable[[Any], Any] | None:
+        """Restores where modules are found, and what their imports read."""
+        nonlocal scratch
         state.update(captured)
         said.extend(starting_values.merge(state))
+        if into is not None:
+            scratch = _follow_scratch(state)
         said.extend(ambient.restore(state, parts=ambient.EARLY))
         if into is not None:
             ambient.reset(state)
         if process_groups.is_continuing():
             _select_device(state)
+        return scratch.translate if scratch else None
 
     target = namespace if into is None else into
     options: dict[str, Any] = {"globals": namespace, "ambient": before, "packs": tuple(packs),
@@ -85,6 +106,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
         changes.restored(target, report, options["info"], stay)
         report.failures = {n: why for n, (how, why) in report.items()
                            if how == "missing" and n in options["info"]}
+        if scratch and scratch.has_replaced:  # the variables differ from their stored form
+            changes.forget()
     said += load_notes.take_notes(target) + ambient.restore(state, parts=ambient.OPTIONS)
     # That has reset the options whose values are objects, and those that stay were not loaded again.
     unchanged = {name: value for name, value in (stay or {}).items() if name.startswith(modules.OPTION)}

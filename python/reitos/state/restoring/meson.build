@@ -20,6 +20,7 @@ state_files = files(
   'reloaded.py',
   'saved_locals.py',
   'saved_modules.py',
+  'scratch_paths.py',
   'single_variables.py',
   'starting_values.py',
   'undo.py',

@@ -9,7 +9,7 @@ import re
 from typing import Any
 
 from reitos.state.common.restored import abridged
-from reitos.state.process import environment, moved_folder, secret_values
+from reitos.state.process import environment, moved_folder, scratch_folders, secret_values
 from reitos.wording.messages import message
 
 SEPARATORS = ": "  # in search paths and in lists of options
@@ -41,6 +41,8 @@ def capture() -> dict[str, Any]:
     captured = environment.capture_environment()
     if changed := {**captured["changed"], **dict.fromkeys(captured["removed"], "")}:
         base["environment"] = {name: _origin(name, value) for name, value in changed.items() if name != LEASED}
+    if folders := scratch_folders.capture():
+        base["scratch"] = folders
     return base
 
 
