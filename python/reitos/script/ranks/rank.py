@@ -29,7 +29,7 @@ from reitos.autosave.savepoints import Autosave
 from reitos.autosave.schedule import RESUMABLE_SHARE
 from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, report, stale_savepoint
-from reitos.script.ranks import agreement, hosts, launch, local_meeting, outcomes
+from reitos.script.ranks import agreement, hosts, launch, layout, local_meeting, outcomes
 from reitos.script.ranks.address import PresentAddress
 from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
 from reitos.script.ranks.launch import Job
@@ -212,6 +212,8 @@ class RankProcess:
         try:
             if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
                 return None
+            layout.require_same(self._job.rank, self._job.local_rank, chosen.label.get("local_rank"),
+                                self._undo.gather)
         except NotResumable as error:
             raise Refused(message("ranks-cannot-continue", why=error, start_over=file.advise(error))) from error
         self._undo.kept_log = chosen.label["log"]
@@ -468,7 +470,7 @@ class RankProcess:
         assert self._agreed
         generation = agreement.name_generation(self._last_number + self._agreed.round, self._attempt)
         return {"generation": generation, "follows": self._agreed.keep, "size": self._job.size, "log": log,
-                "groups": process_groups.describe()}
+                "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank)}
 
     def part(self, is_resumable: bool) -> None:
         assert self._agreed
