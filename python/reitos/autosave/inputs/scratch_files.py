@@ -126,7 +126,7 @@ class ScratchFiles:
                 os.makedirs(folder, exist_ok=True)
             except OSError as error:
                 raise NotResumable(message("change-failed", name=folder, why=error)) from error
-        return self._notes
+        return list(dict.fromkeys(self._notes))
 
 
 def _select_used(move: Move, saved: dict[str, Any]) -> list[str]:

@@ -86,13 +86,18 @@ def find_absent_files(names: list[str], folder: str) -> list[str]:
     return [name for name in names if not name.endswith(os.sep) and not os.path.lexists(f"{folder}/{name}")]
 
 
+def _has_other_files(old: str, new: str) -> bool:
+    """Returns whether the old folder has files that the new one lacks. The new one may lie in it."""
+    return any(not is_below(f"{old}/{name}", new) for name in find_absent_files(list_entries(old), new))
+
+
 def find_moves(saved: dict[str, str]) -> list[Move]:
     """Returns what becomes of each folder of an earlier capture()."""
     found = []
     for old, variable in saved.items():
         present = _present().get(variable, "")
         new = present or old
-        if new != old and find_absent_files(list_entries(old), new):
+        if new != old and _has_other_files(old, new):
             new = old
         found.append(Move(variable, old, new, present))
     return found
