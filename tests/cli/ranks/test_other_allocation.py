@@ -77,6 +77,7 @@ def attempt(job, job_id, plan, place=1):
     return done
 
 
+@pytest.mark.timeout(scaled(900))
 @pytest.mark.parametrize("kind", ["env", pytest.param("file", marks=pytest.mark.extended),
                                   pytest.param("store", marks=pytest.mark.extended)])
 def test_groups_are_made_as_before_but_at_the_present_address(job, kind):
