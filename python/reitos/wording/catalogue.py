@@ -533,7 +533,7 @@ TEXTS = {
     "result-lacks-variable": "that run did not have the variable {name}",
     "result-not-mirrored": "The run has finished, but its files have NOT reached the mirror: {why}. Copy them before you give up this machine.",
     "result-not-used": "{program} finished on {place}, but runs again, because {why}.",
-    "result-of-several-launchers": "its ranks were not all started by one launcher",
+    "result-of-several-launchers": "its ranks were not all started by one launcher of PyTorch's, such as torchrun",
     "result-returned": "{program} finished on {place}, so it does not run again. To run it anyway, {remedy}.",
     "result-unreadable": "The run was not started, because the mirror may hold its result and cannot be read: {why}. Try again, or give --mirror none to run without it.",
     "results-cannot-be-kept": "it may overwrite the later results {paths}, which cannot be kept ({why}). No file has changed. Move them or free some disk space; to give them up, first run `%env REITOS_CONTINUE=keep-files`",

@@ -161,6 +161,13 @@ def test_tasks_continue_together(job, shell, command):
 
 
 @pytest.mark.extended
+def test_tasks_that_imitate_torchrun_do_not_wait_for_its_result(job, shell):
+    done = shell(f"LOCAL_WORLD_SIZE=2 ./srun reitos run --resume --mirror {job.home}/mirror -- bash task.sh")
+    assert done.returncode == 0 and len(done.out.split()) == 11
+    assert message("result-of-several-launchers") in done.stderr
+
+
+@pytest.mark.extended
 def test_saved_tasks_are_refused_unless_all_return(job, shell):
     stop_at_step_2(job, shell, f"./srun {RUN} bash task.sh")
     for start in ("TASKS=3 ./srun", "TASKS=1 ./srun",

@@ -21,6 +21,7 @@ from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, job, other_machine, report, step_files
 from reitos.script.children import runs
 from reitos.script.job import Attempt
+from reitos.script.ranks import launch
 from reitos.script.results import sending
 from reitos.script.results.inputs import Inputs
 from reitos.script.results.label import Label, identify_command
@@ -73,6 +74,8 @@ class ScriptResult:
         self._file = file
         self._step = step
         self._has_all_ranks = step is None or str(step.size) in ("1", os.environ.get("LOCAL_WORLD_SIZE"))
+        if launch.VARIABLE in os.environ:  # a task of srun or mpirun, whose script may have set that variable
+            self._has_all_ranks = False
         self._command = identify_command(script.digest(), other_machine.masked(script.arguments),
                                          step.size if step else 1, sys.flags.optimize)
         ignored = {*keeper.files.ignored, os.path.normpath(script.path)}
