@@ -22,6 +22,9 @@ YIELDS = {"YIELD_VALUE", "YIELD_FROM"}
 LANDMARKS = {*CALLS, *YIELDS, "FOR_ITER"}
 JUMPS = {*dis.hasjrel, *dis.hasjabs}
 NO_FALL_THROUGH = "RETURN_", "RERAISE", "RAISE_", "JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_ABSOLUTE"
+CACHED_SPANS_MAX = 256
+
+_spans: dict[bytes, list[range]] = {}  # by bytecode
 
 
 class Instruction:
@@ -53,9 +56,15 @@ def slot_names(code: types.CodeType) -> list[str]:
 
 
 def loop_spans(code: types.CodeType) -> list[range]:
-    """The offsets that each backward jump spans."""
-    return [range(item.argument, item.end) for item in disassemble(code)
-            if item.is_jump and item.argument <= item.start and not item.name.endswith("NO_INTERRUPT")]
+    """Returns the offsets that each backward jump spans. The result is cached, because every poll needs it."""
+    spans = _spans.get(code.co_code)
+    if spans is None:
+        spans = [range(item.argument, item.end) for item in disassemble(code)
+                 if item.is_jump and item.argument <= item.start and not item.name.endswith("NO_INTERRUPT")]
+        if len(_spans) >= CACHED_SPANS_MAX:
+            _spans.clear()
+        _spans[code.co_code] = spans
+    return spans
 
 
 def _labelled(statements: Sequence[ast.stmt]) -> list[ast.stmt]:
