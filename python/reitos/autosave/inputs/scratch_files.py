@@ -22,8 +22,7 @@ from reitos.state.common import continue_options, names
 from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable
 from reitos.state.process import scratch_folders
-from reitos.state.process.scratch_folders import Move
-from reitos.state.restoring.scratch_paths import SAMPLE_BYTES
+from reitos.state.process.scratch_folders import SAMPLE_BYTES, Move
 from reitos.wording.messages import from_record, message, to_record
 
 PER_JOB_VARIABLES = "SLURM_TMPDIR", "PBS_JOBFS", "_CONDOR_SCRATCH_DIR"  # the scheduler empties these

@@ -23,6 +23,7 @@ from reitos.state.common.disk_walk import DiskWalk
 from reitos.state.process import environment
 from reitos.state.process.moved_folder import is_below
 
+SAMPLE_BYTES = 1 << 16  # of binary data; a list of paths has one near its start
 ENTRIES_MAX = 2000
 ENTRIES_PER_FOLDER_MAX = 200
 # What launchers and libraries make for one process, relative to the scratch folder.

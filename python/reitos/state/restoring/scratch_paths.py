@@ -14,10 +14,9 @@ import sys
 from typing import Any
 
 from reitos.state.common.reflection import class_name
-from reitos.state.process.scratch_folders import Move
+from reitos.state.process.scratch_folders import SAMPLE_BYTES, Move
 from reitos.wording.messages import message
 
-SAMPLE_BYTES = 1 << 16  # of binary data; a list of paths has one near its start
 MARSHALLED_CODE = re.compile(rb"[c\xe3].\0\0\0", re.DOTALL)  # it has the name of its file only for tracebacks
 ARROW_TEXTS = ("pyarrow.lib", "StringArray"), ("pyarrow.lib", "LargeStringArray")
 LARGE_TEXT = 1024
