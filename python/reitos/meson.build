@@ -26,6 +26,7 @@ install_data(package_files, install_dir: package_dir)
 extension_files = files(
   '../reitos_state/buffer_stream.c', '../reitos_state/device_buffer.c', '../reitos_state/enc_buffers.c',
   '../reitos_state/frame_writer.c', '../reitos_state/sender.c', '../reitos_state/sender_clone.c',
+  '../reitos_state/handover.c',
   '../reitos_state/staging.c', '../reitos_state/parallel_copy.c', '../reitos_state/memory_sample.c',
   '../reitos_state/detached.c',
   '../reitos_state/memory_use.c',

@@ -10,6 +10,8 @@
 #include "state/image.h"
 #include "watchdog.h"
 
+static int raise_if(const struct buffer_stream *s, int error);
+
 static int poll_stop(void *stop_fd)
 {
     if (watchdog_check() < 0)
@@ -29,8 +31,8 @@ int buffer_stream_open(struct buffer_stream *s, PyObject *policy, uint64_t bytes
                                          (unsigned long long)held);
     if (!plan)
         return -1;
-    bool ok = plan == Py_None ||
-              PyArg_ParseTuple(plan, "iii", &s->writer.fd, &s->writer.timeout_ms, &s->stop_fd);
+    bool ok = plan == Py_None || PyArg_ParseTuple(plan, "iii|K", &s->writer.fd,
+                                                  &s->writer.timeout_ms, &s->stop_fd, &s->serial);
     Py_DECREF(plan);
     return ok ? 0 : -1;
 }
@@ -43,11 +45,13 @@ int buffer_stream_plan(struct buffer_stream *s, PyObject *buffers)
     unsigned long long staged = 0, spare = 0;
     int keep = 0;
     bool ok = plan == Py_None || PyArg_ParseTuple(plan, "SKpK", &cloned, &staged, &keep, &spare);
-    if (ok && cloned && sender_begin(staged, keep, spare)) {
+    if (ok && cloned && sender_begin(staged, keep, spare, s->serial)) {
         assert(PyBytes_GET_SIZE(cloned) == PyList_GET_SIZE(buffers));
         s->cloned = Py_NewRef(cloned);
     }
     Py_DECREF(plan);
+    if (ok && s->serial && !s->cloned) /* its socket takes no data */
+        return raise_if(s, ENOMEM);
     return ok ? 0 : -1;
 }
 

@@ -20,6 +20,7 @@ struct buffer_stream {
     int stop_fd;                /* the save is abandoned once it is readable; -1: never */
     PyObject *cloned; /* bytes with a flag for each buffer; NULL unless the sender is listing */
     uint64_t pieces;  /* sent so far */
+    unsigned long long serial; /* of a shared stream, or 0 */
 };
 
 /* Asks `policy` (may be NULL) how to save up to `bytes` of buffers, while `held` bytes of reducers'

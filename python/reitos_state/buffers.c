@@ -39,8 +39,15 @@ static bool differ(struct digest *was, const void *p, size_t len)
 
 /* ---- one buffer ---- */
 
+static void drop_base(struct buffer *b)
+{
+    free(STEAL(b->base.changed));
+    Py_CLEAR(b->base.name);
+}
+
 static void buffer_free(struct buffer *b)
 {
+    drop_base(b);
     free(b->changed);
     free(b->digests);
     Py_CLEAR(b->name);
@@ -71,14 +78,14 @@ static bool is_sample(size_t piece)
     return piece % SAMPLE_PIECES == SAMPLE_PIECES / 2;
 }
 
-/* Returns whether most samples have changed since the buffer was saved. */
+/* Returns whether most samples have changed since the last image, even if that was withdrawn. */
 static bool compare_samples(struct buffer *b)
 {
     size_t samples = 0, changed = 0;
     for (size_t i = SAMPLE_PIECES / 2; i < b->pieces; i += SAMPLE_PIECES, samples++) {
-        if (differ(&b->digests[i], b->p + i * STATE_PIECE, piece_len(b, i)))
-            b->changed[i] = 1;
-        changed += b->changed[i];
+        bool differs = differ(&b->digests[i], b->p + i * STATE_PIECE, piece_len(b, i));
+        b->changed[i] |= differs;
+        changed += b->is_withdrawn ? differs : b->changed[i];
     }
     return 2 * changed > samples;
 }
@@ -90,6 +97,7 @@ static void assume_rewritten(struct buffer *b)
         if (!is_sample(i))
             b->digests[i] = (struct digest){0};
     b->rewritten = true;
+    b->is_withdrawn = false;
     b->calm = 0;
 }
 
@@ -203,7 +211,7 @@ static void stop_watching(struct buffers *t, struct buffer *b, enum buffer_look 
 static void choose(struct buffers *t, struct buffer *b, bool foreign, enum buffer_look when)
 {
     size_t n = count_changed(b);
-    b->rewritten = b->saved && n > b->pieces / 2;
+    b->rewritten = b->name && n > b->pieces / 2;
     b->calm = n <= b->pieces / 4 ? b->calm + 1 : 0;
     if (!b->digests && b->rewritten) {
         stop_watching(t, b, when);
@@ -346,7 +354,7 @@ struct buffer *buffers_look(struct buffers *t, const void *key, const void *p, s
 bool buffers_had(const struct buffers *t, PyObject *name, uint32_t index, size_t len)
 {
     for (const struct buffer *b = t->list; b < t->list + t->n; b++) {
-        if (!b->saved || b->index != index || b->len != len || b->name == Py_None)
+        if (!b->name || b->index != index || b->len != len || b->name == Py_None)
             continue;
         if (PyUnicode_Compare(b->name, name) == 0)
             return true;
@@ -404,6 +412,37 @@ void buffers_restored(struct buffers *t, const void *key, const void *p, size_t 
     b->saved = true;
 }
 
+void buffers_keep_base(struct buffers *t)
+{
+    for (size_t i = 0; i < t->n; i++) {
+        struct buffer *b = &t->list[i];
+        drop_base(b);
+        if (!b->used)
+            continue;
+        b->base.changed = memcpy(xmalloc(b->pieces), b->changed, b->pieces);
+        b->base.name = b->saved ? Py_XNewRef(b->name) : NULL;
+        b->base.index = b->index;
+    }
+}
+
+void buffers_withdraw(struct buffers *t)
+{
+    for (size_t i = 0; i < t->n; i++) {
+        struct buffer *b = &t->list[i];
+        if (!b->base.changed)
+            continue;
+        for (size_t piece = 0; piece < b->pieces; piece++)
+            b->changed[piece] |= b->base.changed[piece];
+        b->is_withdrawn = true;
+        b->saved = b->base.name != NULL;
+        if (b->saved) { /* a new one keeps its name, as a hint for buffers_had() */
+            Py_XSETREF(b->name, Py_NewRef(b->base.name));
+            b->index = b->base.index;
+        }
+        drop_base(b);
+    }
+}
+
 int buffers_saved(struct buffers *t, PyObject *names, PyObject *written)
 {
     for (size_t i = t->n; i-- > 0;) {
@@ -419,6 +458,7 @@ int buffers_saved(struct buffers *t, PyObject *names, PyObject *written)
         if (b->used) {
             memset(b->changed, 0, b->pieces);
             b->saved = true;
+            b->is_withdrawn = false;
         }
         b->used = false;
         if (!stays)

@@ -30,6 +30,12 @@ struct digest { /* XXH3, 128 bits */
 };
 struct digest digest_of(const void *p, size_t len);
 
+struct buffer_base {  /* a buffer's fields before the last image, for buffers_withdraw() */
+    uint8_t *changed; /* NULL: it is not in that image */
+    PyObject *name;   /* NULL: it was not saved */
+    uint32_t index;
+};
+
 struct buffer {
     const void *key; /* what it is known by: p, or the object whose bytes are made anew each time */
     const char *p;   /* NULL: it is on a device (device_buffer.h) */
@@ -47,6 +53,8 @@ struct buffer {
     bool hashed_on_device;    /* its digests already describe the changed pieces */
     size_t next;              /* private: position + 1 of the next entry in its bucket */
     bool used;                /* in the image that is being written */
+    bool is_withdrawn;        /* `changed` includes the pieces of a withdrawn image */
+    struct buffer_base base;
 };
 
 enum buffer_look {
@@ -86,6 +94,11 @@ bool buffer_differs(const struct buffer *b);
 size_t buffer_changed_bytes(const struct buffer *b); /* an upper bound, in whole pieces */
 /* Bytes that the current image has to copy, rounded up to whole pieces. */
 size_t buffers_changed_bytes(const struct buffers *t);
+/* Call it when an image is complete, before its buffers get their names. */
+void buffers_keep_base(struct buffers *t);
+/* The last image will never be stored, so the next is a delta of the state before it. That next
+ * image must write all the names that the last one wrote. */
+void buffers_withdraw(struct buffers *t);
 /* A state was written. Buffers of names that are gone, or were written without them, are forgotten:
  * `names` is a dict of all, `written` one of those that are new in it. */
 int buffers_saved(struct buffers *t, PyObject *names, PyObject *written);

@@ -143,6 +143,7 @@ struct laid { /* buffers in the image */
 /* From here on the image is the last state. */
 static int remember(const struct enc *e, PyObject *names, PyObject *info)
 {
+    buffers_keep_base(e->known);
     for (uint32_t i = 0; i < e->nsegs; i++) {
         const struct seg *s = &e->segs[i];
         for (uint32_t k = 0; k < s->buffers.n; k++) {

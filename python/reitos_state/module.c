@@ -325,6 +325,16 @@ static PyObject *state_forget(PyObject *self, PyObject *args)
     return t && buffers_forget(t, names) == 0 ? Py_NewRef(Py_None) : NULL;
 }
 
+static PyObject *state_withdraw(PyObject *self, PyObject *v)
+{
+    (void)self;
+    struct buffers *t = buffers_of(v);
+    if (!t)
+        return NULL;
+    buffers_withdraw(t);
+    Py_RETURN_NONE;
+}
+
 static PyObject *state_watches(PyObject *self, PyObject *v)
 {
     (void)self;
@@ -635,6 +645,7 @@ static PyMethodDef methods[] = {
      "buffers(watch=True): remembers large buffers from image to image. watch: by the system."},
     {"forget", state_forget, METH_VARARGS,
      "forget(buffers, names=set()): the next image has all of them but those of `names`."},
+    {"withdraw", state_withdraw, METH_O, "withdraw(buffers): see buffers.h"},
     {"watches", state_watches, METH_O, "watches(buffers): whether the system watches them."},
     {"decode", state_decode, METH_VARARGS,
      "decode(image, globals, options=None) -> report as of encode\n\n"

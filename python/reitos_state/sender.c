@@ -6,10 +6,13 @@
  * The daemon publishes nothing from a stream without an end. Every failure therefore just frees the
  * snapshot and closes the socket: the daemon is gone, stalls or refuses the data, the clone is
  * killed, or the notebook needs the memory. The daemon then reports the save as failed.
+ *
+ * A shared stream needs no thread: its frames are laid out in the staging area (handover.h).
  */
 #include "sender.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -19,6 +22,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/bytes.h"
 #include "base/close_fds.h"
 #include "base/sys.h"
 #include "memory_sample.h"
@@ -40,6 +44,7 @@ static struct {
     _Atomic enum phase phase;
     int error; /* of the last save */
     struct staging staging;
+    uint64_t serial; /* of a shared stream, or 0 */
     struct slice *frames;
     size_t count, capacity, cloned; /* the first `cloned` frames are the clone's */
     struct frame_writer writer;
@@ -58,6 +63,13 @@ static enum phase current_phase(void)
         sender.owner = getpid();
     }
     return sender.phase;
+}
+
+/* A forked worker must neither hide the kernel's death nor keep the area's memory. */
+static void close_in_child(void)
+{
+    own_fd_close(&sender.staging.socket);
+    own_fd_close(&sender.staging.file);
 }
 
 static void finish(int error)
@@ -123,10 +135,26 @@ static void *run_thread(void *unused)
 
 /* ---- for the encoder ---- */
 
-bool sender_begin(size_t staged, bool keep, uint64_t spare)
+static bool stage_number(uint64_t number)
 {
-    if (current_phase() != IDLE || !staging_reserve(&sender.staging, staged, keep))
+    char *space = staging_take(&sender.staging, sizeof number);
+    if (space)
+        put_le64(space, number);
+    return space != NULL;
+}
+
+bool sender_begin(size_t staged, bool keep, uint64_t spare, uint64_t serial)
+{
+    struct staging *s = &sender.staging;
+    if (current_phase() != IDLE)
         return false;
+    if (!serial && s->file.is_set && !s->is_held) /* new private pages are faster */
+        staging_release(s);
+    if (!staging_reserve(s, serial ? staging_shared_size(staged) : staged, keep))
+        return false;
+    if (serial && (!s->file.is_set || !stage_number(0))) /* the place of the serial number */
+        return false;
+    sender.serial = serial;
     sender.memory_max = spare;
     sender.phase = LISTING;
     return true;
@@ -135,6 +163,8 @@ bool sender_begin(size_t staged, bool keep, uint64_t spare)
 static void add_frames(const char *data, size_t len)
 {
     assert(sender.phase == LISTING);
+    if (sender.serial)
+        return;
     for (size_t at = 0; at < len; at += FRAME_BYTES) {
         if (sender.count == sender.capacity) {
             sender.capacity = 2 * sender.capacity + 64;
@@ -146,13 +176,15 @@ static void add_frames(const char *data, size_t len)
 
 void sender_add_cloned(const void *data, size_t len)
 {
-    assert(sender.cloned == sender.count);
+    assert(sender.cloned == sender.count && !sender.serial);
     add_frames(data, len);
     sender.cloned = sender.count;
 }
 
 int sender_add_staged(const void *data, size_t len)
 {
+    if (sender.serial && !stage_number(len))
+        return ENOBUFS;
     const void *copy = staging_copy(&sender.staging, data, len);
     if (!copy)
         return ENOBUFS;
@@ -168,6 +200,8 @@ void sender_flush(void)
 
 char *sender_add_space(size_t len)
 {
+    if (sender.serial && !stage_number(len))
+        return NULL;
     char *space = staging_take(&sender.staging, len);
     if (space)
         add_frames(space, len);
@@ -187,10 +221,25 @@ static bool start_thread(void)
     return sender.has_started;
 }
 
+static int hand_over(void)
+{
+    int socket = stage_number(0) ? fcntl(sender.writer.fd, F_DUPFD_CLOEXEC, 0) : -1;
+    if (socket < 0) {
+        finish(0);
+        return ENOBUFS;
+    }
+    staging_hand_over(&sender.staging, sender.serial, socket);
+    sender.error = 0;
+    sender.phase = IDLE;
+    return 0;
+}
+
 int sender_start(const struct frame_writer *w)
 {
     sender_flush();
     sender.writer = *w;
+    if (sender.serial)
+        return hand_over();
     sender.phase = SENDING;
     if (start_thread())
         return 0;
@@ -210,7 +259,53 @@ void sender_cancel(void)
 static PyObject *sender_status(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    return PyLong_FromLong(current_phase() == IDLE ? sender.error : EINPROGRESS);
+    if (current_phase() != IDLE)
+        return PyLong_FromLong(EINPROGRESS);
+    return PyLong_FromLong(sender.staging.has_given_up ? ENOMEM : sender.error);
+}
+
+static enum handover current_handover(void)
+{
+    return current_phase() == IDLE ? handover_state(&sender.staging.socket) : HANDOVER_NONE;
+}
+
+static PyObject *handover_status(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    return PyLong_FromLong(current_handover());
+}
+
+static PyObject *write_parked(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    if (current_phase() == IDLE)
+        handover_write(&sender.staging.socket);
+    Py_RETURN_NONE;
+}
+
+static PyObject *withdraw_parked(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    return PyBool_FromLong(current_phase() == IDLE && handover_withdraw(&sender.staging.socket));
+}
+
+struct progress {
+    off_t offset;
+    int stalled_ms;
+};
+
+/* Call it every millisecond. A daemon that has stalled is left alone with the area. */
+static bool is_daemon_reading(struct progress *p)
+{
+    if (current_handover() != HANDOVER_WRITING)
+        return false;
+    off_t offset = lseek(own_fd_get(&sender.staging.file), 0, SEEK_CUR);
+    *p = (struct progress){offset, offset == p->offset ? p->stalled_ms + 1 : 0};
+    if (p->stalled_ms <= sender.writer.timeout_ms)
+        return true;
+    staging_release(&sender.staging);
+    sender.error = ETIMEDOUT;
+    return false;
 }
 
 static PyObject *await_sender(PyObject *self, PyObject *args)
@@ -219,7 +314,9 @@ static PyObject *await_sender(PyObject *self, PyObject *args)
     (void)self;
     if (!PyArg_ParseTuple(args, "i:await_sender", &stop.fd))
         return NULL;
-    while (current_phase() == SENDING) { /* each of the thread's waits has a deadline */
+    struct progress progress = {0};
+    /* Each of the thread's waits has a deadline. */
+    while (current_phase() == SENDING || is_daemon_reading(&progress)) {
         if (poll(&stop, 1, 1) > 0)
             Py_RETURN_FALSE;
         if (watchdog_check() < 0)
@@ -248,8 +345,9 @@ static PyObject *hold_staging(PyObject *self, PyObject *args)
 {
     unsigned long long bytes, spare;
     PyObject *list = NULL;
+    int share = 0;
     (void)self;
-    if (!PyArg_ParseTuple(args, "KK|O!:hold_staging", &bytes, &spare, &PyList_Type, &list))
+    if (!PyArg_ParseTuple(args, "KK|O!p:hold_staging", &bytes, &spare, &PyList_Type, &list, &share))
         return NULL;
     autofree struct memory_groups *groups = xcalloc(1, sizeof *groups);
     if (list && !parse_groups(list, groups))
@@ -258,7 +356,7 @@ static PyObject *hold_staging(PyObject *self, PyObject *args)
     if (bytes == 0)
         sender.staging.is_held = false;
     else if (is_idle)
-        staging_hold(&sender.staging, bytes, spare, STEAL(groups));
+        staging_hold(&sender.staging, bytes, spare, STEAL(groups), share);
     return PyBool_FromLong(is_idle);
 }
 
@@ -287,14 +385,15 @@ static PyObject *staging_area(PyObject *self, PyObject *unused)
     (void)self, (void)unused;
     if (current_phase() != IDLE)
         Py_RETURN_NONE;
-    return Py_BuildValue("(KnNn)", (unsigned long long)(uintptr_t)s->base, (Py_ssize_t)s->size,
-                         PyBool_FromLong(s->is_held), (Py_ssize_t)s->resident);
+    return Py_BuildValue("(KnNni)", (unsigned long long)(uintptr_t)s->base, (Py_ssize_t)s->size,
+                         PyBool_FromLong(s->is_held), (Py_ssize_t)s->resident,
+                         own_fd_get(&s->file));
 }
 
 static PyObject *release_staging(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    if (current_phase() != IDLE)
+    if (current_phase() != IDLE || current_handover() != HANDOVER_NONE)
         Py_RETURN_FALSE;
     staging_release(&sender.staging);
     Py_RETURN_TRUE;
@@ -307,18 +406,25 @@ int sender_register(PyObject *module)
          "sender_status(): EINPROGRESS, or 0 or the errno value of the last background save."},
         {"await_sender", await_sender, METH_VARARGS,
          "await_sender(stop_fd): holds the GIL. False if the descriptor became readable first."},
+        {"handover_status", handover_status, METH_NOARGS, "handover_status(): see handover.h."},
+        {"write_parked", write_parked, METH_NOARGS, "write_parked(): see handover.h."},
+        {"withdraw_parked", withdraw_parked, METH_NOARGS, "withdraw_parked(): see handover.h."},
         {"hold_staging", hold_staging, METH_VARARGS,
-         "hold_staging(bytes, spare, groups=[]): see staging.h. False if it is in use. 0 bytes end "
-         "the hold. A control group is (folder in bytes, is version 2, limit)."},
+         "hold_staging(bytes, spare, groups=[], share=False): see staging.h. False if it is in use."
+         " 0 bytes end the hold. A control group is (folder in bytes, is version 2, limit)."},
         {"lock_staging", lock_staging, METH_VARARGS,
          "lock_staging(address, size): see staging.h. False outside a save."},
         {"unlock_staging", unlock_staging, METH_NOARGS, "unlock_staging(): see staging.h."},
         {"staging_area", staging_area, METH_NOARGS,
-         "staging_area(): (address, size, is held, bytes held so far), or None if it is in use."},
+         "staging_area(): the fields of sender.StagingArea, or None if it is in use."},
         {"release_staging", release_staging, METH_NOARGS,
          "release_staging(): frees the staging area. False if it is in use."},
         {NULL, NULL, 0, NULL},
     };
+    if (pthread_atfork(NULL, NULL, close_in_child) != 0) {
+        PyErr_NoMemory();
+        return -1;
+    }
     if (PyModule_AddStringConstant(module, "SENDER_NAME", NAME) < 0 ||
         memory_sample_register(module) < 0)
         return -1;

@@ -1,7 +1,7 @@
 /* Sends the buffers of a save to the daemon while the kernel runs on. A process has one sender,
  * which takes one save at a time:
  *
- *     sender_begin(bytes, keep, spare);
+ *     sender_begin(bytes, keep, spare, 0);
  *     sender_add_cloned(data, len);  ...  sender_add_staged(data, len);  ...
  *     sender_start(&writer);
  *
@@ -17,8 +17,9 @@
 #include "frame_writer.h"
 
 /* `staged` and `keep` are for staging_reserve(). The save is abandoned if the kernel's growth and
- * the clone's memory exceed `spare` bytes. False if the sender is busy or has no memory. */
-bool sender_begin(size_t staged, bool keep, uint64_t spare);
+ * the clone's memory exceed `spare` bytes. False if the sender is busy or has no memory.
+ * With a `serial` other than 0, all data is staged in the shared area and handed over there. */
+bool sender_begin(size_t staged, bool keep, uint64_t spare, uint64_t serial);
 /* Private anonymous memory, which is sent as it is at sender_start(). Before any staged data. */
 void sender_add_cloned(const void *data, size_t len);
 /* Copies the data, at the latest in sender_flush() or sender_start(). */

@@ -75,7 +75,7 @@ class Rewrites:
         self._next_bytes = 0  # of staging, for the next savepoint
         self._polls_at = 0.0
         self._holds_at, self._hold_delay = 0.0, self._period
-        self._is_holding = self._is_closed = False
+        self._is_holding = self._is_closed = self._is_saving = False
         self._was_unprepared = False  # the last savepoint had no held area
 
     def poll(self, is_in_loop: Callable[[], bool]) -> None:
@@ -98,11 +98,12 @@ class Rewrites:
 
     def close(self) -> None:
         self._is_closed = True
+        self._streaming.write_deferred()
         self._end_hold()
 
     def _review_hold(self, is_in_loop: Callable[[], bool]) -> None:
         area = sender.staging_area()
-        if area is None or self._is_closed or time.monotonic() < self._holds_at:
+        if area is None or self._is_closed or self._is_saving or time.monotonic() < self._holds_at:
             return
         if self._is_holding and not area.is_held:
             self._holds_at = time.monotonic() + self._hold_delay
@@ -152,9 +153,13 @@ class Rewrites:
             self._changes.rewritten = self._find_addresses()
         area = sender.staging_area()
         was_unprepared = area is not None and (not area.is_held or area.resident < area.size)
+        self._is_saving = True
         try:
             capture()
         finally:
             self._changes.rewritten, self._has_saved, self._samples = None, True, []
             self._next_bytes, self._was_unprepared = self._streaming.recurring, was_unprepared
             self._holds_at, self._hold_delay = 0.0, self._period
+            if (area := sender.staging_area()) and area.is_held:  # a shared stream starts a hold by itself
+                self._is_holding = True
+            self._is_saving = False

@@ -31,11 +31,12 @@ bool ksender_is_busy(pid_t kernel)
     return found;
 }
 
-/* The staging area is the mapping with both MADV_DONTFORK and MADV_WIPEONFORK. */
+/* The staging area is a named memory file, or has both MADV_DONTFORK and MADV_WIPEONFORK. */
 int64_t ksender_staging_kib(pid_t pid)
 {
     char line[256];
     int64_t kib = 0, total = 0;
+    bool is_area = false;
     snprintf(line, sizeof line, "/proc/%d/smaps", pid);
     FILE *smaps = fopen(line, "re");
     if (!smaps)
@@ -43,8 +44,12 @@ int64_t ksender_staging_kib(pid_t pid)
     while (fgets(line, sizeof line, smaps)) {
         if (!strncmp(line, "Rss:", 4))
             kib = strtoll(line + 4, NULL, 10);
-        else if (!strncmp(line, "VmFlags:", 8) && strstr(line, " dc") && strstr(line, " wf"))
+        is_area |= strstr(line, " /memfd:reitos-staging ") != NULL;
+        if (strncmp(line, "VmFlags:", 8) != 0)
+            continue;
+        if (is_area || (strstr(line, " dc") && strstr(line, " wf")))
             total += kib;
+        is_area = false;
     }
     fclose(smaps);
     return total;

@@ -57,6 +57,7 @@ void statechan_free_conn(struct conn *c)
 /* What was received is still done: a kernel may have ended right after it sent its last save. */
 static void conn_close(struct conn *c)
 {
+    statechan_settle_parked(c);
     if (c->fd >= 0) {
         uv_close((uv_handle_t *)c->poll, close_poll);
         close(c->fd);
@@ -147,17 +148,27 @@ static void on_upload_ended(void *arg, const struct err *failed)
     statechan_next_job(c);
 }
 
-/* It starts at once, beside earlier jobs, because the kernel is blocked until it ends. */
+/* Unless it is shared, it starts at once, beside earlier jobs: the kernel may be blocked on it. */
 static int on_stream(struct conn *c, const json_t *m, int *fds, size_t nfds)
 {
-    if (!c->kernel || nfds == 0)
+    uint64_t serial = (uint64_t)json_get_int(m, "shared", 0);
+    size_t required = serial ? 2 : 1;
+    if (!c->kernel || nfds < required)
         return -1;
+    if (serial && fcntl(fds[1], F_GET_SEALS) < 0) /* only a memory file never blocks a read */
+        return -1;
+    statechan_settle_parked(c);
+    upload_free(c->upload);
+    c->upload = upload_new(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]),
+                           STEAL_FD(fds[required]), (uint64_t)json_get_int(m, "bytes", 0),
+                           json_get_bool(m, "codes", 0), on_upload_ended, c);
+    if (serial) {
+        upload_share(c->upload, STEAL_FD(fds[1]), serial);
+        return 0;
+    }
     budget_watch_measure(c->sc->budget);
     budget_watch_note_stream(c->sc->budget);
-    upload_free(c->upload);
-    c->upload = upload_start(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]),
-                             STEAL_FD(fds[1]), (uint64_t)json_get_int(m, "bytes", 0), c->was_full,
-                             json_get_bool(m, "codes", 0), on_upload_ended, c);
+    upload_start(c->upload, c->was_full);
     return 0;
 }
 
@@ -179,7 +190,11 @@ static int on_save(struct conn *c, json_t *m, int *fds, size_t nfds)
     if (json_get_bool(m, "streamed", 0))
         j->upload = STEAL(c->upload);
     upload_free(STEAL(c->upload)); /* of a save that was abandoned */
-    statechan_push_job(c, j);
+    statechan_settle_parked(c);
+    if (upload_is_shared(j->upload))
+        statechan_park(c, j);
+    else
+        statechan_push_job(c, j);
     return 0;
 }
 
@@ -203,6 +218,8 @@ static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const 
     j->seq = (uint64_t)n;
     j->question = json_incref(m);
     upload_free(STEAL(c->upload)); /* an abandoned one must not delay erasing a variable */
+    if (c->parked && (kind != STATEJOB_ASK || upload_is_decided(c->parked->upload)))
+        statechan_settle_parked(c);
     statechan_push_job(c, j);
     return 0;
 }
@@ -249,12 +266,13 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
 static int receive(struct conn *c)
 {
     struct fdpass_receipt receipt;
-    int fds[2] = {-1, -1};
-    ssize_t n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, 2, &receipt);
+    int fds[] = {-1, -1, -1};
+    ssize_t n =
+        fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, COUNTOF(fds), &receipt);
     /* The peer exited with our answers unread. Linux reports that once, before the packets that
      * remain. gVisor reports it on every call, in place of the end of the stream. */
     if (n < 0 && errno == ECONNRESET)
-        n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, 2, &receipt);
+        n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, COUNTOF(fds), &receipt);
     if (n < 0)
         return errno == EAGAIN || errno == EINTR ? 0 : -1;
     int rc = n == 0 || receipt.truncated
@@ -262,7 +280,7 @@ static int receive(struct conn *c)
                  : on_packet(c, c->sc->packet, (size_t)n, fds, receipt.fd_count);
     if (rc < 0 && n > 0)
         log_warn("malformed message on the state channel", "kernel", c->kernel, NULL);
-    for (size_t i = 0; i < 2; i++)
+    for (size_t i = 0; i < COUNTOF(fds); i++)
         if (fds[i] >= 0)
             close(fds[i]);
     return rc < 0 ? -1 : 1;

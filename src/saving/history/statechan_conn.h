@@ -57,6 +57,9 @@ struct conn {
     json_t *mirror;        /* the status that it was last sent; NULL: none */
     int64_t marked_us;     /* the time in its run mark */
     struct lag lag;        /* of its saves in the mirror */
+
+    struct statejob *parked; /* a save that is not in `jobs` yet; NULL: none */
+    uv_poll_t *parked_poll;
 };
 
 /* ---- statechan.c: the socket ---- */
@@ -80,6 +83,14 @@ void statechan_next_job(struct conn *c);                     /* starts it, unles
 void statechan_end_job(struct conn *c, struct statejob *j);
 /* Records that the kernel has the state of a version that it did not save, and ends the job. */
 void statechan_check_out(struct statejob *j, uint64_t version, uint64_t seq);
+
+/* ---- statechan_parked.c: saves that stay in shared memory ---- */
+
+void statechan_park(struct conn *c, struct statejob *j); /* takes `j` */
+/* Queues the parked save, if there is one, or frees it if the kernel has withdrawn it. */
+void statechan_settle_parked(struct conn *c);
+/* Whether a dead process of the same notebook or script has left one that is not published yet. */
+bool statechan_awaits_orphaned_save(const struct conn *c);
 
 /* ---- statechan_hello.c, statechan_save.c and statechan_ask.c: the jobs ---- */
 

@@ -75,6 +75,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
     json_object_set_new(m, "probe", json_true());
+    json_object_set_new(m, "shared_stream", json_true());
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));
     if (needs_container_notice(c->sc->conf.options))
@@ -163,6 +164,11 @@ void statechan_start_hello(void *arg, const struct err *e, struct head *h)
         return;
     }
     c->head = h;
+    if (statechan_awaits_orphaned_save(c)) {
+        statechan_send(c, json_pack("{s:s}", "op", "downloading")); /* extends its deadline */
+        retry_hello(j);
+        return;
+    }
     if (c->is_guest)
         last_run_track_open(h);
     if (h->writing && head_has_process(h, HEAD_JOURNAL)) { /* that version would move the head */

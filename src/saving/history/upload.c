@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/bytes.h"
 #include "base/files/fs.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
@@ -26,10 +27,14 @@ struct upload {
     uv_loop_t *loop;
     upload_ended_fn ended;
     void *arg;
+    struct store *store;
+    uint64_t bytes;
+    uint64_t serial; /* 0 unless it is shared */
     bool sends_code;
-    bool running, cancelled; /* the loop's */
+    bool running, cancelled, was_orphaned; /* the loop's */
     /* While it is running, the rest belongs to the current turn. */
-    int fd, offer_fd;
+    int fd, offer_fd, area_fd;
+    off_t area_offset;
     struct store_batch *batch;
     struct state_stream *stream;
     int64_t received_us; /* when data last arrived */
@@ -57,6 +62,36 @@ static int receive(struct upload *u, struct err *e)
     if (poll(&(struct pollfd){.fd = u->fd, .events = POLLIN}, 1, TURN_MS) < 0 && errno != EINTR)
         return err_errno(e, errno, "receiving a save");
     return 0;
+}
+
+static bool is_area_intact(const struct upload *u)
+{
+    uint8_t serial[sizeof u->serial];
+    if (pread(u->area_fd, serial, sizeof serial, 0) != sizeof serial)
+        return false;
+    return get_le64(serial) == u->serial;
+}
+
+/* The area is not mapped, because the kernel can change or shorten it at any time. */
+static int read_area(struct upload *u, struct err *e)
+{
+    size_t space;
+    void *to = state_stream_space(u->stream, &space);
+    ssize_t n = pread(u->area_fd, to, space, u->area_offset);
+    if (n < 0)
+        return errno == EINTR ? 0 : err_errno(e, errno, "receiving a save");
+    if (n == 0 || !is_area_intact(u))
+        return err_set(e, ERR_PROTOCOL, "the kernel abandoned the save");
+    u->area_offset += n;
+    lseek(u->area_fd, u->area_offset, SEEK_SET); /* only shows the progress to a waiting kernel */
+    return state_stream_advance(u->stream, (size_t)n, e);
+}
+
+static void close_if_open(int *fd)
+{
+    if (*fd >= 0)
+        close(*fd);
+    *fd = -1;
 }
 
 static int read_offer(struct upload *u, struct err *e)
@@ -90,7 +125,9 @@ static void take_turn(void *arg)
     if (u->offer_fd >= 0)
         u->result = read_offer(u, &u->error);
     while (u->result == 0 && sys.mono_us() < end_us)
-        u->result = receive(u, &u->error);
+        u->result = u->serial ? read_area(u, &u->error) : receive(u, &u->error);
+    if (u->result != 0) /* freeing gigabytes would stall the loop */
+        close_if_open(&u->area_fd);
     if (u->result >= 0)
         return;
     state_stream_abort(u->stream);
@@ -116,6 +153,7 @@ static void on_turn_done(void *arg)
         return;
     }
     u->running = false;
+    u->was_orphaned = upload_is_orphaned(u);
     close(STEAL_FD(u->fd));
     if (u->cancelled)
         upload_free(u);
@@ -123,26 +161,33 @@ static void on_turn_done(void *arg)
         u->ended(u->arg, u->result < 0 ? &u->error : NULL);
 }
 
-struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
-                            uint64_t bytes, bool was_full, bool sends_code, upload_ended_fn ended,
-                            void *arg)
+struct upload *upload_new(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
+                          uint64_t bytes, bool sends_code, upload_ended_fn ended, void *arg)
 {
     struct upload *u = xmalloc(sizeof *u);
     *u = (struct upload){.loop = loop,
                          .ended = ended,
                          .arg = arg,
                          .sends_code = sends_code,
-                         .running = true,
+                         .store = store,
+                         .bytes = bytes,
                          .fd = fd,
                          .offer_fd = offer_fd,
-                         .batch = store_begin(store),
-                         .received_us = sys.mono_us()};
-    uint64_t room = store_room(store);
-    if (bytes > room)
+                         .area_fd = -1};
+    return u;
+}
+
+void upload_start(struct upload *u, bool was_full)
+{
+    assert(!u->stream);
+    u->running = true;
+    u->batch = store_begin(u->store);
+    u->received_us = sys.mono_us();
+    uint64_t room = store_room(u->store);
+    if (u->bytes > room)
         store_dry_run_begin(u->batch, was_full ? 0 : room / UNMEASURED_SHARE);
     u->stream = state_stream_new(u->batch);
-    loop_work(loop, take_turn, on_turn_done, u);
-    return u;
+    loop_work(u->loop, take_turn, on_turn_done, u);
 }
 
 void upload_free(struct upload *u)
@@ -152,6 +197,9 @@ void upload_free(struct upload *u)
     u->cancelled = true;
     if (u->running)
         return;
+    close_if_open(&u->fd);
+    close_if_open(&u->offer_fd);
+    close_if_open(&u->area_fd);
     state_stream_free(u->stream);
     store_end(u->batch);
     free(u);
@@ -176,4 +224,47 @@ int upload_take(struct upload *u, struct store_batch **ret_batch,
     *ret_batch = STEAL(u->batch);
     *ret_stream = u->stream;
     return 0;
+}
+
+/* ---- shared streams ---- */
+
+void upload_share(struct upload *u, int area_fd, uint64_t serial)
+{
+    assert(!u->stream && serial != 0);
+    u->area_fd = area_fd;
+    u->area_offset = sizeof serial;
+    u->serial = serial;
+}
+
+bool upload_is_shared(const struct upload *u)
+{
+    return u && u->serial != 0;
+}
+
+int upload_socket(const struct upload *u)
+{
+    return u->fd;
+}
+
+static bool socket_has(const struct upload *u, short event)
+{
+    return poll(&(struct pollfd){.fd = u->fd, .events = event}, 1, 0) > 0;
+}
+
+bool upload_is_decided(const struct upload *u)
+{
+    return socket_has(u, POLLIN);
+}
+
+bool upload_claim(struct upload *u)
+{
+    char withdrawal;
+    assert(u->serial && !u->stream);
+    shutdown(u->fd, SHUT_RD);
+    return recv(u->fd, &withdrawal, 1, MSG_DONTWAIT) != 1;
+}
+
+bool upload_is_orphaned(const struct upload *u)
+{
+    return u->was_orphaned || socket_has(u, POLLHUP);
 }

@@ -201,7 +201,7 @@ def check_hold_follows_the_loop():
         loop.poll(lambda: in_loop)
         return sender.staging_area().is_held
 
-    streaming = types.SimpleNamespace(recurring=MIB, hold_staging=hold,
+    streaming = types.SimpleNamespace(recurring=MIB, hold_staging=hold, write_deferred=sender.write_deferred,
                                       end_hold=lambda: _state.hold_staging(0, 0))
     loop = rewrites.Rewrites(schedule, streaming, types.SimpleNamespace(), print)
     loop.save(int, loop_goes_on=True)

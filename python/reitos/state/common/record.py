@@ -37,6 +37,8 @@ class Cell:
     unchanged = False  # it changed no variable, so it does not displace another kernel's state as the latest
     autosave = False   # it does not become the kernel's current version (reitos.autosave)
     autosave_names = {}  # {name: whether it refers to this version from now on, or is removed}
+    may_defer = False  # it may stay in shared memory (daemon/save_queue.py)
+    replaces_deferred = False  # a savepoint that has stayed there is withdrawn, instead of being written first
     timeline_name = ""  # of an autosave: reitos.state.common.timeline
     is_script = False  # a script keeps no timeline once it has released its savepoints
 

@@ -1,4 +1,10 @@
-"""Saves that were captured and are not durable yet, and the daemon's answers to them."""
+"""Saves that were captured and are not durable yet, and the daemon's answers to them.
+
+The last save may be a *deferred* savepoint: it is complete in memory that the daemon shares, and is not being
+written. The next savepoint can withdraw it and take its place. Anything that depends on it has it written
+first, and it then waits for its answer like any other save. The daemon also writes it without being asked,
+when this process dies or the connection ends. If the daemon is killed, it fails after the reconnection.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +37,7 @@ NOTES_MAX = 20  # sentences in a record
 class Stream(NamedTuple):
     size: int  # in bytes, at most
     in_background: bool
+    is_shared: bool  # the daemon reads it from the staging area
 
 
 class Save:
@@ -46,6 +53,7 @@ class Save:
         self.streamed, self.can_resend = stream is not None, stream is None
         self.in_background = stream is not None and stream.in_background
         self.seq, self.base, self.covered, self.cell, self.notes = seq, base, covered, cell, notes
+        self.captured_at = time.monotonic()
         self.files = Descriptor(record), Descriptor(image)
         self.image_bytes = os.fstat(image).st_size
         self.bytes = self.image_bytes + (stream.size if stream else 0)
@@ -64,6 +72,7 @@ class SaveQueue:
         self._notices = notices
         self.seq = 0  # of the last save
         self.waiting: dict[int, Save] = {}  # by seq, oldest first
+        self.deferred: Save | None = None  # it follows those that are waiting
         self.version: int | None = None  # the last durable one
         self.durable_cell: int | None = None  # the last cell whose changes are all durable
         self.alone = False  # no other node had a replica of the version when it was saved
@@ -76,6 +85,9 @@ class SaveQueue:
         self.failed: Event[int, str, str | None] = Event()  # (cell, reason, code), before `complaint` changes
         self.can_retry: Event[[]] = Event()  # the daemon is back after a failure
         self.became_durable: Event[int, int] = Event()  # (seq, last cell that it has whole)
+        self.write_started: Event[Save] = Event()  # it has entered `waiting`
+        self.written: Event[Save] = Event()  # it is durable
+        self.withdrawn: Event[Save] = Event()  # it was deferred, and the next save takes its seq
 
     @functools.cached_property
     def capacity(self) -> float:
@@ -84,7 +96,7 @@ class SaveQueue:
 
     def is_durable(self) -> bool:
         """Whether `version` exists and has all that was captured. A subshell may call this."""
-        if not self.version or self.complaint:
+        if not self.version or self.complaint or self.deferred:
             return False
         return all(save.cell.coalesced for save in list(self.waiting.values()))
 
@@ -95,13 +107,50 @@ class SaveQueue:
     def add(self, cell: Any, notes: list[str], record: dict[str, Any], image: int, whole: bool,
             covered: bool, stream: Stream | None = None) -> Save:
         """Takes ownership of `image`."""
+        self.write_deferred()
         sealed = sealed_json(record)
         base, self.seq = None if whole else self.seq, self.seq + 1
         self.after_autosave = cell.autosave
-        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image, stream)
-        self._transmit(save)
+        save = Save(self.seq, base, covered, cell, notes, sealed, image, stream)
+        if stream is not None and stream.is_shared:
+            self.deferred = save
+            self._transmit(save)
+            save.close()
+            if whole or not cell.may_defer or not self._link.welcomed:
+                self.write_deferred()
+        else:
+            self._await_answer(save)
+            self._transmit(save)
         self._link.reach()
         return save
+
+    def _await_answer(self, save: Save) -> None:
+        self.waiting[save.seq] = save
+        self.write_started.emit(save)
+
+    def write_deferred(self) -> None:
+        """Makes the daemon write the deferred savepoint, if there is one. Does not wait."""
+        save, self.deferred = self.deferred, None
+        if save is not None:
+            sender.write_deferred()
+            self._await_answer(save)
+
+    def withdraw_deferred(self) -> bool:
+        """Returns whether a deferred savepoint was taken back. Changes.withdraw() must then follow."""
+        save = self.deferred
+        if save is None or not sender.withdraw_deferred():
+            self.write_deferred()
+            return False
+        assert save.seq == self.seq and save.base == self.seq - 1
+        self.deferred = None
+        self.seq -= 1
+        self.withdrawn.emit(save)
+        return True
+
+    def review_deferred(self) -> None:
+        """Notices that the daemon or another thread has started to write the deferred savepoint."""
+        if self.deferred is not None and not sender.is_parked():
+            self.write_deferred()
 
     def _transmit(self, save: Save) -> None:
         if not self._link.welcomed:
@@ -134,6 +183,7 @@ class SaveQueue:
 
     def move_to(self, version: int) -> None:
         """After a checkout: the next save is a delta of `version`."""
+        self.write_deferred()
         self.seq += 1
         self.version, self.checked_out, self.durable_cell = version or None, self.seq, None
         self.after_autosave = False
@@ -142,6 +192,7 @@ class SaveQueue:
     def catch_up(self) -> None:
         """For a running cell, during which the loop neither reads the daemon's answers nor reconnects."""
         link = self._link
+        self.review_deferred()
         link.take_in()
         was_lost = link.channel is None
         if was_lost and link.reach() and link.channel.wait(WELCOME_S):
@@ -149,6 +200,8 @@ class SaveQueue:
 
     def wait_until_durable(self, seq: int, seconds: float) -> bool:
         """Returns whether the save is durable or has failed."""
+        if seq == self.seq:
+            self.write_deferred()
         deadline = time.monotonic() + seconds
         while seq in self.waiting:
             if not self._link.reach() or not self._link.channel.wait(deadline - time.monotonic()):
@@ -198,6 +251,7 @@ class SaveQueue:
 
     def drop(self, seq: int, why: str, code: str | None = None) -> None:
         """A save has failed, and so have those based on it. The next one is complete."""
+        self.write_deferred()
         newer_notes = self.take_notes()
         save = self.waiting.get(seq)
         if save is not None and save.in_background and code is None:
@@ -223,6 +277,7 @@ class SaveQueue:
     # ---- messages from the daemon ----
 
     def on_welcome(self, message: dict[str, Any]) -> None:
+        self.write_deferred()
         received = message.get("seq") or 0
         if received < self.checked_out:  # a new daemon, which has not heard of the checkout
             self._link.channel.send({"op": "at", "version": self.version or 0, "seq": self.checked_out})
@@ -249,6 +304,7 @@ class SaveQueue:
     def on_refused(self) -> None:
         self.close_files()
         self.waiting.clear()
+        self.deferred = None
         self.complaint = self._link.refused
         self._notices.tell(message("saving-stopped", why=self.complaint), True)
 
@@ -258,3 +314,4 @@ class SaveQueue:
         if not save.cell.coalesced and not save.cell.autosave:
             self.durable_cell = save.cell.count - (not save.cell.done)
             self.became_durable.emit(seq, self.durable_cell)
+        self.written.emit(save)

@@ -15,6 +15,7 @@ from reitos.wording.messages import message
 
 NAME = _state.SENDER_NAME.encode()  # of its thread and its clone
 POLL_S = 0.005
+PARKED, WRITING = 1, 2  # as in reitos_state/handover.h
 STALLED = "the daemon does not keep up"
 REASONS = {  # the daemon explains the other failures
     errno.ETIMEDOUT: STALLED,
@@ -31,6 +32,7 @@ class StagingArea(NamedTuple):
     size: int
     is_held: bool
     resident: int  # bytes that are held so far
+    fd: int  # of its memory file; -1 unless it is shared
 
 
 def staging_area() -> StagingArea | None:
@@ -39,7 +41,27 @@ def staging_area() -> StagingArea | None:
     return None if fields is None else StagingArea(*fields)
 
 
+def is_parked() -> bool:
+    """Returns whether a save is in the shared staging area, and can still be withdrawn."""
+    return bool(_state.handover_status() == PARKED)
+
+
+def write_deferred() -> None:
+    """Makes the daemon write the save that is parked, if any. Does not wait."""
+    _state.write_parked()
+
+
+def withdraw_deferred() -> bool:
+    """Returns True if a save was parked, which the daemon will now never write."""
+    return bool(_state.withdraw_parked())
+
+
 def is_busy() -> bool:
+    """Returns whether another large save would have to wait."""
+    return _is_sending() or _state.handover_status() == WRITING
+
+
+def _is_sending() -> bool:
     return bool(_state.sender_status() == errno.EINPROGRESS)
 
 
@@ -49,11 +71,11 @@ def failure() -> str | None:
 
 def wait(deadline: float) -> None:
     """Before the process exits, which would lose the save. `deadline` is a time.monotonic()."""
-    while is_busy() and time.monotonic() < deadline:
+    while _is_sending() and time.monotonic() < deadline:
         time.sleep(POLL_S)
 
 
 async def finished(deadline: float) -> None:
     """As wait()."""
-    while is_busy() and time.monotonic() < deadline:
+    while _is_sending() and time.monotonic() < deadline:
         await asyncio.sleep(POLL_S)

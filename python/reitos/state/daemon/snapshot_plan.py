@@ -81,8 +81,10 @@ def survey(may_clone: bool) -> Process:
     maps = Path("/proc/self/maps").read_bytes() if may_clone and not _has_initialized_cuda() else b""
     area = sender.staging_area()
     held = area.resident if area else 0
-    return Process(host_memory.available(all_cache=True), (resident - shared) * resource.getpagesize() - held,
-                   clonable_ranges(maps), held)
+    anonymous = (resident - shared) * resource.getpagesize()
+    if area and area.fd < 0:
+        anonymous -= held
+    return Process(host_memory.available(all_cache=True), anonymous, clonable_ranges(maps), held)
 
 
 def _suits_clone(buffer: Buffer, bounds: Sequence[int]) -> bool:

@@ -4,6 +4,9 @@ An image can wait for a daemon that is away, but its new pages are slow to fill.
 through a socket (reitos_state/buffer_stream.h): in the background if memory can hold a snapshot
 (snapshot_plan.py), and otherwise while the kernel waits. The kernel also waits after a failed save, so that
 the same cause cannot defeat every attempt. Large copies that reducers make wait on disk.
+
+A savepoint's stream may instead be *shared*: it stays in the staging area, where the daemon can read it even
+after this process has died. Without the memory or the system calls for that, it goes through the socket.
 """
 
 from __future__ import annotations
@@ -11,13 +14,15 @@ from __future__ import annotations
 import asyncio
 import atexit
 import errno
+import functools
 import math
 import os
 import shutil
 import socket
 import weakref
 from collections.abc import Callable
-from typing import NoReturn
+from pathlib import Path
+from typing import Any, NoReturn
 
 from reitos import _state
 from reitos.patches.patching import Patch
@@ -55,6 +60,15 @@ def _configured_limit() -> int | None:
     return int(setting) << 20 if setting else None
 
 
+@functools.cache
+def _has_strict_overcommit() -> bool:
+    """Returns whether touching a new shared page could raise SIGBUS, because Linux reserves none in advance."""
+    try:
+        return Path("/proc/sys/vm/overcommit_memory").read_bytes().strip() == b"2"
+    except OSError:  # a sandbox hides the setting, whose default is not strict
+        return False
+
+
 class Streaming:
     """The policy of one kernel. The encoder calls spill(), begin(), plan() and fail()."""
 
@@ -63,6 +77,10 @@ class Streaming:
         self._spill_file: weakref.ref[SpillFile] | None = None  # of the current save
         self._link, self._queue = link, queue
         self.supported = True  # false for a daemon from before streams
+        self.can_share = False  # the daemon takes shared streams
+        self.wants_sharing = False  # for the current save
+        self._is_shared = False  # the last stream
+        self._serial = 0  # of the last shared stream
         self.timeout = 60.0  # seconds without progress
         self.stop_fd = -1  # once it is readable, a streamed save raises SaveTooLarge
         self.streamed = False  # the last image refers to a stream
@@ -80,7 +98,7 @@ class Streaming:
         EXIT.install(atexit.register, sender.wait, math.inf)  # the sender has deadlines of its own
 
     def last_stream(self) -> Stream | None:
-        return Stream(self.size, self.snapshot is not None) if self.streamed else None
+        return Stream(self.size, self.snapshot is not None, self._is_shared) if self.streamed else None
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         if code == codes.MEASURED:
@@ -122,42 +140,74 @@ class Streaming:
             return True
         return size + held <= self._snapshot_limit() and (size <= SMALL_BYTES or not self._link.welcomed)
 
-    def begin(self, size: int, held: int) -> tuple[int, int, int] | None:
+    def begin(self, size: int, held: int) -> tuple[int, int, int, int] | None:
         """None if `size` bytes go into the image, beside `held` bytes of reducers' output. Otherwise a socket
-        that the caller closes, the timeout in milliseconds, and stop_fd."""
+        that the caller closes, the timeout in milliseconds, stop_fd, and a shared stream's number or 0."""
         self.size, self.streamed, self.snapshot, self.recurring = size, False, None, 0
         self.offer = self.make_offer(size)
         if self._fits_image(size, held):
             return None
+        self._queue.write_deferred()
+        sender.withdraw_deferred()  # an earlier attempt at this save
         if sender.is_busy():
             if not _state.await_sender(self.stop_fd):
                 raise SaveTooLarge
             self._link.stalled |= _state.sender_status() == errno.ETIMEDOUT
         if self._link.stalled and self._link.channel is not None and not self._link.channel.wait(0):
             raise StreamError(STALLED)
+        area = self._prepare_shared_area(size)
+        self._is_shared = bool(area)
+        request: dict[str, Any] = {"op": "stream", "bytes": self._size_to_check(), "codes": True}
+        if self._is_shared:
+            self._serial += 1
+            request["shared"] = self._serial
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
             ours.setblocking(False)
             offer = [sealed_json(self.offer)] if self.offer else []
-            self._queue.send({"op": "stream", "bytes": self._size_to_check(), "codes": True},
-                             [theirs.fileno(), *offer])
+            self._queue.send(request, [theirs.fileno(), *area, *offer])
             close_all(offer)
             if not self._link.welcomed:
                 if self._fits_image(size, held):
                     return None
                 raise StreamError(UNREACHABLE)
             self.streamed = True
-            return ours.detach(), int(self.timeout * 1000), self.stop_fd
+            return ours.detach(), int(self.timeout * 1000), self.stop_fd, request.get("shared", 0)
+
+    def end_save(self) -> None:
+        """Call it after each capture. Takes back the shared stream of one that failed after its copy."""
+        if self.wants_sharing and self._queue.deferred is None:
+            sender.withdraw_deferred()
+        self.wants_sharing = False
+
+    def _has_spilled(self) -> bool:
+        return self._spill_file is not None and self._spill_file() is not None
+
+    def _prepare_shared_area(self, size: int) -> list[int]:
+        """Returns the borrowed descriptor of an area for a shared stream, or nothing for an ordinary one."""
+        if not self.wants_sharing or not self.can_share or self._has_spilled():
+            return []
+        try:
+            if not self.hold_staging(size):
+                return []
+        except OSError as error:
+            self._link.log(f"a savepoint cannot stay in memory, because the free memory is unknown: {error}")
+            return []
+        area = sender.staging_area()
+        return [area.fd] if area and area.fd >= 0 else []
 
     def plan(self, buffers: list[tuple[int, int, int, bool]]) -> snapshot_plan.Plan | None:
         """For the stream that has begun. None: the kernel waits for it."""
         self._may_clone &= _state.sender_status() != errno.EFAULT
-        has_spilled = self._spill_file is not None and self._spill_file() is not None
-        if has_spilled:
+        if self._has_spilled():
             return None
         described = [snapshot_plan.Buffer(*each) for each in buffers]
         self.recurring = snapshot_plan.recurring_bytes(described)
+        if self._is_shared:
+            self.recurring = self.size  # a replacement stages all of it again
+            self.snapshot = snapshot_plan.Plan(bytes(len(buffers)), self.size, keeps_staging=True, spare=0)
+            return self.snapshot
         if not self._allows_snapshot(self.size):
             return None
         try:
@@ -172,7 +222,9 @@ class Streaming:
 
     def _allows_snapshot(self, size: int) -> bool:
         limit = _configured_limit()
-        if self.is_final or self._queue.complaint:
+        if self.is_final and not self.wants_sharing:
+            return False
+        if self._queue.complaint:
             return False
         return limit is None or size <= limit
 
@@ -190,11 +242,17 @@ class Streaming:
         if size > process.snapshot_budget():
             return False
         groups = [(bytes(group.folder), group.is_v2, group.limit) for group in cgroup.limited_groups()]
-        _state.hold_staging(size, int(GROWTH_SHARE * process.spare_beside(size)), groups)
+        shares = self.can_share and not _has_strict_overcommit()
+        _state.hold_staging(size, int(GROWTH_SHARE * process.spare_beside(size)), groups, shares)
         return True
 
+    def write_deferred(self) -> None:
+        """See SaveQueue.write_deferred()."""
+        self._queue.write_deferred()
+
     def end_hold(self) -> None:
-        """From any thread."""
+        """From any thread. The daemon first writes a savepoint that is in the area."""
+        sender.write_deferred()
         _state.hold_staging(0, 0)
         self._link.loop.call_soon_threadsafe(self._release_staging_later)
 

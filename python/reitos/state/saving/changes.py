@@ -120,7 +120,17 @@ class Changes:
         # whether they have been compared since.
         self.foreign = {}
         self.whole = True
+        self.last_written = set()  # names of which the last image may have a value
+        self.withdrawn = set()  # the same, if that image was withdrawn
         _state.forget(self.buffers)
+
+    def withdraw(self):
+        """Makes the next image a delta of the state before the last image, which will never be stored.
+
+        The next image writes again all that the last one wrote. What it leaves out is the same in both states.
+        """
+        self.withdrawn = self.last_written
+        _state.withdraw(self.buffers)
 
     def forget_slow(self):
         """The next save calls and measures slow reducers again."""
@@ -201,7 +211,7 @@ class Changes:
         """What a cell that mentions `touched` may have changed. The rest is the result of _state.rebound()."""
         odd = self.odd.difference(gone).union(_state.odd_keys(changed))
         near = {n for n in reached(touched, names, odd) if not is_far(n)}
-        only = {*touched, *near, *changed}
+        only = {*touched, *near, *changed, *self.withdrawn}
         for name in *gone, *(changed.keys() & self.names.keys()):
             only |= self.users.get(name, set()) & names.keys()
         same = [names[name] for name in only & names.keys()]  # `model.fit()` is shown, and so is _3, too
@@ -224,7 +234,7 @@ class Changes:
         used = {other for _, _, imports, *_ in info.values() for other in imports}
         return {name for name, (digest, _, imports, *_) in info.items()
                 if digest is not None and not imports and name not in used and name in self.names
-                and self.names[name].digest == digest and not self.names[name].imports} - {None}
+                and self.names[name].digest == digest and not self.names[name].imports} - {None} - self.withdrawn
 
     # ---- saving ----
 
@@ -350,7 +360,10 @@ class Changes:
         if is_loading:
             gone = _state.absent_from(names, self.identities)
         self.again = set() if used is None else self.reworded(info) - used
-        self.unchanged = not any(name is not None and shown(name) for name in (*self.differing(info), *gone))
+        differing = *self.differing(info), *gone, *self.withdrawn
+        self.unchanged = not any(name is not None and shown(name) for name in differing)
+        kept = {name for name in self.same(info) if not info[name][4]}  # no buffer of theirs has changed
+        self.last_written = (names.keys() if only is None else only) - kept
         self.written(names, report, info, None if only is None else gone)
         return only
 
@@ -375,7 +388,7 @@ class Changes:
         """Compares all names with what is known of them, whatever a cell mentioned. Returns those that have
         changed: then `fd` has an image. `process`: the ambient state counts, too, as None; cells that are not
         saved change it. BlockingIOError: the descriptor `stop` became readable."""
-        changed, reworded = set(), set()
+        changed, reworded = set(self.withdrawn), set()
         device_memory.prepare(self.buffers)
 
         def check(info):
@@ -432,6 +445,7 @@ class Changes:
         self.report.update(report)
         self.note_lost(info.keys())
         self.note_missing(report)
+        self.withdrawn = set()
         self.whole = False
 
     def note_missing(self, written):

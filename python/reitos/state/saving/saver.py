@@ -132,6 +132,7 @@ class Saver:
         self.coalescer.enabled = self._may_coalesce and message.get("coalesce", False)
         self.oversized.on_welcome(message)
         self.streaming.supported = message.get("stream", False)
+        self.streaming.can_share = message.get("shared_stream", False)
         self.model_files.on_welcome(message.get("model_files"))
         if self.deferred and self.coalescer.enabled:
             self._queue.send({"op": "deferred", "active": True})
@@ -248,6 +249,22 @@ class Saver:
         variables.update(self.capture_files())
         return variables, {**self.capture_extras(), **ambient.capture(self._host.ipython)}
 
+    def withdraw_deferred(self) -> bool:
+        """Takes back the deferred savepoint, so that the next save replaces it. Returns False if too late."""
+        if not self._queue.withdraw_deferred():
+            return False
+        self._changes.withdraw()
+        return True
+
+    def _settle_deferred(self, cell: Any) -> None:
+        """Withdraws or writes the deferred savepoint, and decides whether the save of `cell` is shared."""
+        if cell.replaces_deferred:
+            self.withdraw_deferred()
+        self._queue.write_deferred()
+        # A replacement must outlive the process as well, because the last durable savepoint may be old.
+        is_wanted = cell.may_defer or bool(self._changes.withdrawn)
+        self.streaming.wants_sharing = cell.autosave and is_wanted and not self._changes.whole
+
     def save(self, cell: Any, max_bytes: int | None = None, budget: TimeBudget | None = None) -> bool:
         """Returns False, having done nothing, if `max_bytes` or more have changed or it was abandoned."""
         extra_bytes = self.coalescer.size if max_bytes or self.stopping else 0
@@ -261,6 +278,7 @@ class Saver:
         self.model_files.before_save()
         self.stranded.detect_failure(after_capture=False)
         self.streaming.can_repeat = bool(cell.done or cell.autosave) and not self.stopping
+        self._settle_deferred(cell)
         omits_gpu = cell.done and self.stranded.must_omit()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         self._needs_gpu = False
@@ -292,6 +310,8 @@ class Saver:
             if not isinstance(error, StreamError):
                 raise
             self._queue.record_failure(cell, reason_of(error), error.code)  # the background check tries again
+        finally:
+            self.streaming.end_save()
         self.state.on_cell_saved(cell)
         self.cell_saved.emit()
         return True
@@ -447,6 +467,7 @@ class Saver:
         """Link.ask(), after any large save that is in flight."""
         if not runs_on(self._loop):
             raise Refusal(message("command-needs-cell"))
+        self._queue.write_deferred()
         if self.writing_large():  # the daemon answers in order, which may exceed the usual timeout
             self._queue.wait_until_durable(self._queue.seq, LARGE_S)
         return self._link.ask(what, **arguments)
