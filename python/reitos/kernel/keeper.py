@@ -313,6 +313,7 @@ class Keeper:
     def hear(self, message: dict[str, Any], files: list[int]) -> None:
         """Passes a message of the store to the parts that it concerns, and closes its descriptors."""
         op, seq = message.get("op"), message.get("seq")
+        self.queue.review_deferred()
         if op == "welcome":
             self.lineage = message.get("lineage")
             self.saver.on_welcome(message)
