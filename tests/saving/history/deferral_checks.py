@@ -162,7 +162,16 @@ def check_child_inherits_nothing() -> None:
     assert sender.is_parked()
 
 
-def check_restart_of_daemon(is_written: bool) -> None:
+def check_end_of_connection_writes() -> None:
+    start()
+    save()
+    keeper.link.lose("a test")
+    wait_for(lambda: not sender.is_parked())
+    assert queue.flush(WAIT_S) and not queue.failures
+    assert_stored(describe(namespace))
+
+
+def check_crash_of_daemon() -> None:
     """The test restarts the daemon once the file `deferred` exists."""
     start()
     durable = copy.deepcopy(describe(namespace))
@@ -170,9 +179,10 @@ def check_restart_of_daemon(is_written: bool) -> None:
     assert_stored(durable)
     Path("deferred").touch()
     wait_for(Path("restarted").exists)
-    assert queue.flush(WAIT_S) and bool(queue.failures) != is_written
-    assert_stored(describe(namespace) if is_written else durable)
+    assert queue.flush(WAIT_S) and queue.complaint
+    assert_stored(durable)
     save(may_defer=False)
+    assert queue.flush(WAIT_S)
     save()
     assert queue.flush(WAIT_S)
     assert_stored(describe(namespace))

@@ -53,12 +53,11 @@ def test_killed_kernel_leaves_a_whole_savepoint(notebook, server, is_copying, st
     assert not [path for path in Path(f"/proc/{server.pid}/fd").iterdir() if "staging" in str(path.resolve())]
 
 
-@pytest.mark.parametrize("end", ["stop", "kill"])
-def test_kernel_outlives_the_daemon(notebook, server, end):
-    notebook.c.execute_async(f"checks.check_restart_of_daemon({end == 'stop'})")
+def test_kernel_outlives_the_daemon(notebook, server):
+    notebook.run("checks.check_end_of_connection_writes()")
+    notebook.c.execute_async("checks.check_crash_of_daemon()")
     wait_until((notebook.folder / "deferred").exists, "a deferred savepoint")
-    server.process.terminate() if end == "stop" else server.process.kill()
-    server.process.wait(scaled(300))
+    server.kill()
     server.start()
     (notebook.folder / "restarted").touch()
     wait_until((notebook.folder / "passed").exists, "the checks to pass")
