@@ -80,8 +80,8 @@ class Batch:
     def log(self):
         return (self.printed.read_text() if self.printed.exists() else "") + self.slurm.log()
 
-    def submit(self, *options):
-        self.number = subprocess.check_output(["sbatch", "--parsable", "-o", self.printed, *options, "job.sh"],
+    def submit(self):
+        self.number = subprocess.check_output(["sbatch", "--parsable", "-o", self.printed, "job.sh"],
                                               cwd=self.job.work, text=True, env=self.env).strip()
 
     def await_ranks(self):
@@ -143,7 +143,8 @@ def test_ranks_swap_nodes_at_two_time_limits(job, slurm, command):
 def test_tasks_pass_two_time_limits_and_scancel(job, slurm, start):
     """The manual's script has no option for the store. network_fs.so is a double of a network home."""
     script = re.search(r"## srun and mpirun.*?```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
-    for old, new in ("srun reitos run --resume --", start), ("$(hostname)", "127.0.0.1"), ("29500", "$PORT"):
+    for old, new in [("srun reitos run --resume --", start), ("$(hostname)", "127.0.0.1"), ("29500", "$PORT"),
+                     ("--ntasks-per-node=4", "--ntasks=3")]:
         assert old in script
         script = script.replace(old, new)
     (job.work / "job.sh").write_text(script)
@@ -157,7 +158,7 @@ def test_tasks_pass_two_time_limits_and_scancel(job, slurm, start):
         slurm.set_environment(node, {"LD_PRELOAD": BUILD / "tests/network_fs.so", "NETWORK_FS": home,
                                      "REITOS_SCRATCH": job.home / node})
     batch = Batch(job, slurm, f"{RANK_FROM_TASK}{HEADER}EPOCHS = 4{DDP}")
-    batch.submit("--ntasks=3")
+    batch.submit()
     for _ in range(2):
         assert batch.await_ranks() == ["s0", "s0", "s1"]
         batch.pass_time_limit()
@@ -165,5 +166,5 @@ def test_tasks_pass_two_time_limits_and_scancel(job, slurm, start):
     slurm.ask("scancel", batch.number)
     batch.await_jobs({})
     batch.hold.unlink()
-    batch.submit("--ntasks=3")
+    batch.submit()
     batch.assert_undisturbed(steps=16, stops=3)

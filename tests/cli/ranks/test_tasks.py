@@ -22,6 +22,7 @@ from reitos.wording.messages import message
 SRUN = '''#!/bin/bash
 export SLURM_STEP_NUM_TASKS=${TASKS:-2} SLURM_STEP_ID=$$ SLURM_JOB_ID=4815$$ SLURM_NNODES=1 SLURM_NODEID=0
 export SLURM_NTASKS=$SLURM_STEP_NUM_TASKS SLURM_STEP_TASKS_PER_NODE=$SLURM_STEP_NUM_TASKS
+export SLURM_NTASKS_PER_NODE=$SLURM_NTASKS
 for (( task = 0; task < SLURM_NTASKS; task++ )); do
     SLURM_PROCID=$task SLURM_LOCALID=$task "$@" &
     pids+=($!)
