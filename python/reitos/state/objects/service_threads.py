@@ -246,7 +246,7 @@ def _park_for_encoding(stack: contextlib.ExitStack) -> list[Service]:
     sleeping = [service for service in _of_savepoint if service.gate and service.is_still()]
     waiting = [service.thread for service in _of_savepoint if service.gate is None]  # a flush may wake them
     _of_savepoint[:] = sleeping + _park_all(waiting, True, _savepoint_parking)
-    return [replace(service) for service in _of_savepoint]  # each encoding notes anew which are saved
+    return [replace(service) for service in _of_savepoint]  # each encoding notes again which are saved
 
 
 @contextlib.contextmanager
