@@ -106,6 +106,7 @@ TEXTS = {
     "correction-raised": "{statement}{where} raised {error}",
     "correction-syntax-error": "line {line}{where} has a syntax error: {why}",
     "cudnn-dropout-inherited": "its next recurrent layer may use cuDNN's dropout state of an earlier one, which cannot be saved",
+    "cudnn-dropout-reset": "cuDNN's dropout state cannot be restored, so recurrent layers will train with other random numbers.",
     "cudnn-dropout-unsaved": "{name} has a recurrent layer that uses cuDNN's dropout state, which cannot be saved",
     "cupy-arrays-copied": "CuPy arrays over another library's memory were restored as separate copies.",
     "current-variables-unsaved": "the current variables would be lost, because {why}",

@@ -51,6 +51,10 @@ def test_only_a_loop_that_needs_hidden_state_is_told_so(tmp_path):
         for number, (body, expected) in enumerate(DOUBTS.items()):
             found = nb.text(LOOP.format(body, number))
             assert expected in found and bool(found) == bool(expected), body
+        nb.run("del graph, graphs")
+        nb.calm()
+        nb.kill(nb.pid())
+        assert "cuDNN's dropout state cannot be restored" in nb.shown(nb.run("pass"))
 
 
 SCRIPT = f"""{SETUP}

@@ -23,6 +23,7 @@ from reitos.state.pytorch import (
     torch_options,
     worker_signals,
 )
+from reitos.wording.messages import message
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("torch", oldest="2.5", tested="2.16")
@@ -128,6 +129,18 @@ def capture_cuda_random() -> Any:
 
 def restore_cuda_random(states: Any) -> None:
     cuda_random.restore_states(importlib.import_module("torch").cuda, states)
+
+
+def capture_cudnn_dropout() -> bool | None:
+    """Returns True if the process may have a dropout state, which is not saved."""
+    if recurrent_dropout.may_be_seeded() and recurrent_dropout.is_cudnn_in_use():
+        return True
+    return None
+
+
+def restore_cudnn_dropout(_: bool) -> str:
+    """Returns the notice that the state is lost."""
+    return message("cudnn-dropout-reset")
 
 
 def capture_cuda_seeds() -> Any:

@@ -204,13 +204,13 @@ RELEASED = "keras", "keras_precision"  # in older images; library state has them
 STREAMS = {generator.image_key: generator for generator in GENERATORS.values()}
 PARTS = ("failures",  # captured last
          "modules", "lazy_submodules", "own_modules", "running", "warnings", "logging", "decimal",
-         "interpreter", "process", *STREAMS, "cuda_random", "cuda_seeds", "xpu_random",
+         "interpreter", "process", *STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout",
          "nested_loops", "settings", "excluded", "included", "kept", "inputs_read")
 # The library whose adapter has the part's functions.
 IN_ADAPTERS = {"backend": "matplotlib", "figures": "matplotlib", "matplotlib": "matplotlib",
                "numpy_options": "numpy", "pandas_options": "pandas", "sklearn": "sklearn",
                "torch_options": "torch", "cuda_random": "torch", "cuda_seeds": "torch", "xpu_random": "torch",
-               "keras": "keras", "keras_precision": "keras"}
+               "cudnn_dropout": "torch", "keras": "keras", "keras_precision": "keras"}
 
 _functions = {**vars(environment), **vars(interpreter), **vars(native_settings), **vars(lazy_imports),
               **globals(),
