@@ -6,7 +6,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from reitos.autosave.checks import evidence, unsaved_time
 from reitos.autosave.checks.outputs import Outputs
@@ -21,7 +21,7 @@ from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.objects import open_files, temporary_folders
 from reitos.state.saving.cell_tracker import CellTracker
-from reitos.wording.messages import to_record
+from reitos.wording.messages import message, to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.going_back import GoingBack
@@ -81,6 +81,20 @@ class WorkClock:
             self._since = time.monotonic()
 
 
+class Standing(NamedTuple):
+    """The fields of an Execution that describe its last savepoints."""
+
+    last_name: str
+    last_log: str
+    where: str | None
+    time: str
+    inexact: str | None
+    caveat: str | None
+    writable_files: list[str]
+    timeline: Timeline
+    exact_log: str | None  # a folder
+
+
 class Execution:
     """A cell that continues from the savepoint called `name` belongs to the execution that took it."""
 
@@ -99,6 +113,8 @@ class Execution:
         self.has_provisional = False
         self.where: str | None = None  # of the last savepoint that it can continue from
         self.time = ""
+        self.durable_time = ""  # while that savepoint is deferred: the time of the last one on disk
+        self._last_log = ""  # the name of the last undo log that a savepoint has started
         self.continued_from = 0  # the version of a savepoint
         self.has_progressed = False  # this run has taken a savepoint that it can continue from
         self.obstacle: str | None = None  # why there is no later one
@@ -155,7 +171,11 @@ class Execution:
             return text + f" Its last exact savepoint is from {self.time}, {self.where}." * bool(self.where)
         if self.where:
             text = f"Cell [{self.count}] can continue at its savepoint from {self.time}, {self.where}."
-            return text + f" It has no later one because {self.obstacle}." * bool(self.obstacle)
+            if self.obstacle:
+                text += f" It has no later one because {self.obstacle}."
+            if self.durable_time:
+                text += " " + message("savepoint-in-memory", time=self.durable_time)
+            return text
         if self.obstacle:
             return f"Cell [{self.count}] cannot continue after a crash because {self.obstacle}."
         return f"Cell [{self.count}] has no savepoint yet."
@@ -229,6 +249,27 @@ class Execution:
         self._files.watch()
         return notices
 
+    def standing(self) -> Standing:
+        """Returns what return_to() needs, should the next savepoint be withdrawn."""
+        return Standing(self.last_name, self._last_log, self.where, self.time, self.inexact, self.caveat,
+                        self.writable_files, self.timeline.copy(), self.unsaved.log)
+
+    def return_to(self, standing: Standing) -> None:
+        """Forgets the last savepoint, which the store will never see. The next one takes its name and point."""
+        self.unsaved.return_to(standing.exact_log)
+        if self._last_log != standing.last_log:
+            self._files.remove_log(self._last_log)
+        self._last_log = standing.last_log
+        self.last_name = standing.last_name
+        self.where = standing.where
+        self.time = standing.time
+        self.durable_time = ""
+        self.inexact = standing.inexact
+        self.caveat = standing.caveat
+        self.writable_files = standing.writable_files
+        self.timeline = standing.timeline
+        self._on_change()
+
     def on_encoded(self, where: str, obstacle: str | None) -> dict[str, bool]:
         """Returns the names that the savepoint takes (True) and releases (False)."""
         first, second, snapshot = savepoint_names(self.key)
@@ -241,6 +282,7 @@ class Execution:
         if self._written:
             point = self.point if self._transcript else None  # a script cannot go back
             self._files.start_log(self._written, open_files.saved or {}, not obstacle, point)
+            self._last_log = self._written["log"]
         if obstacle:
             return {snapshot: True}
         if self._written:
@@ -263,11 +305,15 @@ class AutosaveRecord(Savepoint):
         super().__init__(execution.source, execution.began, execution.count, host)
         self._execution, self._where, self._find_obstacle = execution, where, find_obstacle
         self.resumable = False
+        self.is_encoded = False
+        self.decide_deferral: Callable[[bool], bool] = lambda is_exact: False  # see durability.py
         self._progress = execution.describe_progress()
 
     def record(self, notes: list[str]) -> dict[str, Any]:
         obstacle = self._find_obstacle()
         self.resumable = obstacle is None
+        self.is_encoded = True
+        self.may_defer = self.decide_deferral(self.resumable)
         self.autosave_names = self._execution.on_encoded(self._where, obstacle)
         self.timeline_name = str(self._execution.point or "")
         details: dict[str, Any] = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle,

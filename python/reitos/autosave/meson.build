@@ -10,6 +10,7 @@ autosave_files = files(
   'continuation.py',
   'continued_output.py',
   'displays.py',
+  'durability.py',
   'episodes.py',
   'execution.py',
   'file_guard.py',
@@ -42,6 +43,7 @@ autosave_files = files(
   'transcript.py',
   'verdict.py',
   'watcher.py',
+  'write_budget.py',
 )
 foreach f : autosave_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

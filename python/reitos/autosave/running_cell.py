@@ -10,6 +10,7 @@ The normal path:
    run _on_poll() between two bytecodes.
 2. _on_poll() calls watch(), which traces the running loops until one of them reaches a boundary.
 3. _on_boundary() captures the position, and _save() saves it with the variables. Tracing then stops.
+   durability.py decides whether that savepoint goes to disk now.
 
 A cell that waits for a `!command` uses save_in_call() instead, and one that moves to a GPU job save_before().
 
@@ -41,6 +42,7 @@ from reitos.autosave.boundaries import Boundaries, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.clocks import moments
+from reitos.autosave.durability import Durability, outermost_loop
 from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.inputs.run_inputs import RunInputs
 from reitos.autosave.interrupts import Interrupts
@@ -134,6 +136,7 @@ class RunningCell:
         self.schedule = Schedule(interval)
         self.long_interval = LongInterval(self.schedule)
         self._rewrites = Rewrites(self.schedule, saver.streaming, changes, notices.log)
+        self.durability = Durability(execution, self.schedule, queue, saver, notices.log)
         self.pause_delay = PauseDelay(self.schedule)
         self.pause = Pause(self.schedule, queue, notices, execution.files.on_paused)
         self.interrupts = Interrupts()  # those since the last resumable savepoint
@@ -233,6 +236,7 @@ class RunningCell:
         self.resumption = None
         self.pause_delay.withdraw()
         self._rewrites.close()
+        self.durability.close()
         self.protection.close()
         self.preemption.close()
         self._boundaries.stop()
@@ -437,6 +441,7 @@ class RunningCell:
 
     def _save_position(self, frames: Position, levels: list[Level], where: str) -> None:
         """Saves at a boundary if all ranks are ready, and then stops the cell if the user has paused it."""
+        self.durability.approach(outermost_loop(levels), site_of(levels) in self._obstacles.by_site)
         if self.ranks and not self.ranks.meet():
             self._stop_tracing_unless_due()
             return
@@ -526,6 +531,7 @@ class RunningCell:
             def find_obstacle(found: Findings) -> str | None:
                 return Needs(frames, self.namespace, found, levels).find_obstacle(self._missing())
 
+            self.durability.approach(None)
             self._save(frames, where, find_obstacle)
 
         previous_savepoint = self.execution.last_name
@@ -558,6 +564,7 @@ class RunningCell:
             def find_obstacle(found: Findings) -> str | None:
                 return Needs(frames, self.namespace, found, [], ahead).find_obstacle(self._missing())
 
+            self.durability.approach(None)
             self._save(frames, message("place-before-line", line=statement.lineno), find_obstacle)
 
         previous_savepoint = self.execution.last_name
@@ -577,6 +584,8 @@ class RunningCell:
         """Saves the variables without a position, if a snapshot is due."""
         if self.execution.inexact:
             return  # an inexact savepoint is worth more
+        if self.durability.holds_exact:
+            return  # so is an exact one, whose memory the snapshot would need
         if self.ranks:
             return  # ranks only save together
         if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
@@ -612,6 +621,7 @@ class RunningCell:
         with (self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving(),
               service_threads.parked()):
             try:
+                self.durability.before_save(record)
                 if frames is not None:
                     self.namespace[VARIABLE] = self._capture_progress(frames, where)
                 self._choose_variables_to_compare(is_preempted)
@@ -622,6 +632,7 @@ class RunningCell:
             except BaseException as error:  # a reducer of the notebook may raise anything
                 self._report_failed_save(record, error)
             finally:
+                self.durability.after_save(record, started)
                 self._end_save(record.resumable)
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:

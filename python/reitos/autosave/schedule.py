@@ -125,11 +125,12 @@ class Schedule:
     def resumable_is_due(self) -> bool:
         return self.is_round_open() if self.is_round_open else self.is_own_time()
 
-    def _is_forced(self) -> bool:
+    def is_forced(self) -> bool:
+        """Returns whether something other than the passing of time asks for a save."""
         return self.urgent or self.requested or self.pausing or self.preempting or self.early
 
     def is_own_time(self) -> bool:
-        if self._is_forced() or self.is_due_before_limit():
+        if self.is_forced() or self.is_due_before_limit():
             return True
         now = self._clock()
         if now - self._last_resumable < self.interval or now < self._postponed_until:
@@ -138,7 +139,7 @@ class Schedule:
 
     def can_wait(self) -> bool:
         """Whether a save that is due may be left to a later iteration, while the last one is being sent."""
-        if self._is_forced() or self.is_round_open:
+        if self.is_forced() or self.is_round_open:
             return False
         return self._last_save == self._last_resumable  # after a snapshot, that may be an epoch away
 

@@ -23,6 +23,7 @@ from reitos.autosave.corrections import edited_cell
 from reitos.autosave.corrections.corrections import Corrections, Policy
 from reitos.autosave.corrections.frames import PlaceGone
 from reitos.autosave.corrections.suspended import LoadAgain
+from reitos.autosave.durability import WriteTerms
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.inputs.recorder import Recorder
@@ -127,6 +128,7 @@ class Autosaver:
         self._constants = Constants()
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
+        self.write_terms = WriteTerms()
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
         Recorder(self._file_recorder.activity, files.data).install()
@@ -158,6 +160,7 @@ class Autosaver:
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self.savepoints.files.on_welcome(message)
+        self.write_terms.bytes_per_day = message.get("write_budget", 0)
         if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
             self.interval = 0
             return
@@ -219,6 +222,7 @@ class Autosaver:
         execution = self.savepoints.begin(continued, self._transcript, getattr(info, "cell_id", None))
         _active = RunningCell(self._host, self._queue, self._changes, self._cells, self._notices, self._saver,
                               self.interval or math.inf, execution)
+        _active.durability.terms = self.write_terms
         if self._transcript:
             self._transcript.begin(str(self._request_part("header").get("msg_id", "")))
         if armed:
@@ -318,6 +322,7 @@ class Autosaver:
         if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
         file_guard.poll_unsaved_time(cell)
+        cell.durability.poll()
         cell.protection.poll()
         cell.preemption.review()
         cell.review_pause_delay()

@@ -179,6 +179,7 @@ class FinalSave:
             sender.wait(deadline)
             exit_process()
 
+        sender.write_deferred()  # the store's process may be killed before another savepoint is complete
         self._autosave.savepoints.files.stopping = self._saver.streaming.is_final = True
         cell = self._autosave.request_final_save(exit_when_sent)
         if cell is not None and cell.is_in_loop():  # if it is paused, its neighbour may be stopping too

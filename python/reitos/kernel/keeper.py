@@ -71,6 +71,7 @@ class Keeper:
         self.autosave = Autosaver(host, self.link, self.queue, self.changes, self.cells, self.notices,
                                   self.saver, self.recovery, self.checkout, self.notebook)
         self.final_save = FinalSave(host, self.cells, self.notices, self.saver, self.autosave, self.changes)
+        self.autosave.write_terms.job_end = lambda: self.stop_terms.job_end
         self.files = self.autosave.savepoints.files  # the undo log of the files that a cell writes
         self.carrier: Carrier | None = None  # with a mirror
         self.may_carry = True  # false if its files travel with GPU jobs
@@ -153,6 +154,12 @@ class Keeper:
     def ask(self, what: str, **arguments: Any) -> tuple[dict[str, Any], list[int]]:
         """Returns the store's answer and its descriptors. Raises Refusal or Closed."""
         return self.saver.ask(what, **arguments)
+
+    def ask_about_stored(self, what: str, **arguments: Any) -> tuple[dict[str, Any], list[int]]:
+        """Returns what ask() does, but leaves a deferred savepoint in memory, and out of the answer."""
+        if self.queue.deferred is None:
+            return self.ask(what, **arguments)
+        return self.link.ask(what, **arguments)
 
     def flush(self, seconds: float) -> bool:
         """Waits for the store's answers to all saves. Returns whether they came in time."""

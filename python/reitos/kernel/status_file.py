@@ -46,7 +46,7 @@ def _describe_savepoint(execution: Execution, cell: RunningCell | None) -> dict[
     lines = resource_requests.request_line(execution.source), "%reitos continue"
     return {"execution": execution.key, "time": execution.time, "command": "\n".join(filter(None, lines)),
             "continued_from": execution.continued_from, "is_new": execution.has_progressed,
-            "is_last_job": execution.is_last_job,
+            "is_last_job": execution.is_last_job, "durable_time": execution.durable_time or execution.time,
             **(cell.schedule.describe_progress() if cell else {})}
 
 

@@ -96,6 +96,7 @@ class Run:
         self._first_interrupt_handler = signal.getsignal(signal.SIGINT)
         self._savepoints = 0  # that this process has taken
         self._has_reported_interval = False
+        self._has_reported_deferral = False
         os.environ.setdefault("REITOS_STATE_AUTOSAVE", interval)
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         keeper = Keeper(self._host, f"{data}/run/state.sock", False, log)
@@ -312,8 +313,9 @@ class Run:
                 cell.execution.describe_run = lambda: other_machine.describe(self._file, carrier)
             if self._ranks:
                 self._ranks.attach(cell)
+            cell.schedule.is_warned = self.is_ending_early
             if not self._ranks or self._ranks.job.rank == 0:
-                self._time_limit.follow(cell, self.is_ending_early)
+                self._time_limit.follow(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
         if found:
@@ -345,6 +347,8 @@ class Run:
             raise
         finally:
             if cell := self._keeper.running_cell:
+                if self._has_succeeded and not self.rank and not self._ranks and not self.is_ending_early():
+                    cell.durability.withdraw()  # the exit would wait for it to be written, and then release it
                 cell.close()
             if self._ranks:
                 self._ranks.leave()
@@ -376,6 +380,9 @@ class Run:
         if cell and cell.long_interval.text and not self._has_reported_interval:
             self._has_reported_interval = True
             report(cell.long_interval.text)
+        if cell and not self._has_reported_deferral and (notice := cell.durability.describe_long_gap()):
+            self._has_reported_deferral = True
+            report(notice)
         self.saved.emit()
 
     def _detach_child(self) -> None:

@@ -16,7 +16,6 @@ import re
 import shutil
 import signal
 import time
-from collections.abc import Callable
 
 from reitos import _state
 from reitos.autosave.rehearsal.job import birth_of
@@ -101,12 +100,11 @@ class TimeLimit:
         self._query: Query | None = None
         self._next_query = math.inf  # in seconds since the epoch
 
-    def follow(self, cell: RunningCell, is_warned: Callable[[], bool]) -> None:
-        """Keeps the cell's schedule informed from now on. See Schedule.is_warned for the second argument."""
+    def follow(self, cell: RunningCell) -> None:
+        """Keeps the cell's schedule informed from now on."""
         end = self._keeper.stop_terms.job_end
         if not end and not self._squeue:
             return
-        cell.schedule.is_warned = is_warned
         self._next_query = max(end, time.time() + FIRST_QUERY_S)
         self._keeper.host.timer.call_soon(self._tick, cell)
 

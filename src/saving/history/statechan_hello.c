@@ -13,6 +13,7 @@
 #include "base/alloc.h"
 #include "base/config/conf.h"
 #include "base/config/data_folder.h"
+#include "base/files/space.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/process/stop_cause.h"
@@ -65,6 +66,24 @@ static bool has_home_mirror(const struct conf *o)
     return o && *o->mirror && conf_default_data(&usual, NULL) == 0 && !strcmp(usual, o->mirror);
 }
 
+#define DEFAULT_WRITE_BUDGET 500000000000LL
+
+/* Returns the bytes that savepoints may write in a day, or 0 if each is to be written. That is the
+ * default wherever saves are copied elsewhere, because the machine is then expected to go. */
+static json_int_t write_budget(const struct statechan_conf *conf)
+{
+    const struct conf *o = conf->options;
+    if (!o)
+        return 0;
+    int64_t setting = space_setting(o->write_budget);
+    if (setting != SPACE_AUTO)
+        return setting;
+    bool is_cluster = *o->nodes || !strncmp(o->meta, "etcd:", 5);
+    if (*o->mirror || is_cluster || conf->needs_replica)
+        return 0;
+    return DEFAULT_WRITE_BUDGET;
+}
+
 static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
 {
     const struct stateask_image none = {.fd = -1}, *image = j ? &j->image : &none;
@@ -77,6 +96,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     json_object_set_new(m, "probe", json_true());
     json_object_set_new(m, "shared_stream", json_true());
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
+    json_object_set_new(m, "write_budget", json_integer(write_budget(&c->sc->conf)));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));
     if (needs_container_notice(c->sc->conf.options))
         json_object_set_new(m, "container_layer", json_true());

@@ -77,6 +77,11 @@ class UnsavedTime:
     def is_stale(self) -> bool:
         return bool(self._marks)
 
+    @property
+    def log(self) -> str | None:
+        """The folder of the last savepoint's undo log."""
+        return self._log
+
     def capture(self) -> list[float]:
         """Returns the longest delays, for the savepoint that is being taken."""
         return [max(delay.longest_s, delay.seconds or 0) for delay in (self._blocked, self._overdue)]
@@ -92,6 +97,12 @@ class UnsavedTime:
             self._log = log
             self._saved_s = saved_s
             self._delayed_since_ns = 0
+            self._marks.clear()
+
+    def return_to(self, log: str | None) -> None:
+        """Marks this earlier undo log from now on, because the last savepoint has been withdrawn."""
+        with self._lock:
+            self._log = log
             self._marks.clear()
 
     def poll(self, interval_s: float, is_due: bool, is_blocked: bool) -> None:

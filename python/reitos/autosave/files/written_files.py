@@ -589,6 +589,13 @@ class WrittenFiles:
             self._make_spare([other for other in earlier if other.folder != kept])
             self._set_heartbeat()
 
+    def remove_log(self, name: str) -> None:
+        """Removes the log of a withdrawn savepoint, which would displace that of the last durable one."""
+        folder = os.path.join(self._folder, name)
+        with self._exclusive():
+            self._for_each_log(UndoLog.follow, self._logs)
+            self._remove([log for log in self._logs if log.folder == folder])
+
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
         log = UndoLog.create(folder, file_clock.barrier(), point)
         opened = {os.path.realpath(path) for path in self._recent if self._is_followed(path)}

@@ -20,6 +20,7 @@ from reitos import _state
 from reitos.autosave.rehearsal.job import Job, birth_of
 from reitos.autosave.verdict import UNCHECKED, Verdict
 from reitos.state.common import host_memory
+from reitos.state.daemon import sender
 from reitos.state.daemon.channel import Descriptor, close_all, memory_file
 from reitos.state.idling.restore_check import has_gpu_driver, scratch_environment
 from reitos.state.process import environment
@@ -114,7 +115,7 @@ def _spawn(job: Job, file: int) -> int:
 
 def start(cell: RunningCell, saver: Saver, unsaved: list[str], local_classes: dict[str, str],
           began: float) -> Rehearsal:
-    """Starts to rehearse the last savepoint, which is durable. Raises Postponed, Refusal, Closed or OSError."""
+    """Starts to rehearse the last savepoint. Raises Postponed, Refusal, Closed or OSError."""
     execution = cell.execution
     folder = os.path.realpath(os.path.join(cell.files.data, "run", "rehearsal"))
     _require_spare_memory()
@@ -126,6 +127,9 @@ def start(cell: RunningCell, saver: Saver, unsaved: list[str], local_classes: di
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Postponed(message("check-awaits-turn")) from None
+        if cell.durability.holds_exact:  # a question to the store would stall the loop until it is written
+            sender.write_deferred()
+            raise Postponed(message("check-pending"))
         version = saver.ask("log", limit=0)[0]["autosaves"][execution.last_name]
         image = saver.ask("checkout", version=version)[1]
         cleanup.callback(close_all, image)

@@ -5,7 +5,8 @@ any other set of classes counts, because the culprit may be gone. The gaps betwe
 
 The timer asks the main thread to start one, because only that thread may talk to the store. If the savepoint is
 not on disk yet, another run is being checked or memory is short, a later poll tries again. An error of ours
-gives the verdict "unchecked", and never reaches the user's code.
+gives the verdict "unchecked", and never reaches the user's code. A deferred savepoint is written only for the
+first rehearsal, or for a new class that no test covers.
 """
 
 from __future__ import annotations
@@ -110,10 +111,16 @@ class Rehearsals:
         self._checked = frozenset(self.inherited)
         self._is_trusted = True
 
+    def _is_worth_a_write(self) -> bool:
+        """Returns whether a deferred savepoint should be written for a rehearsal, whatever the write budget."""
+        return self._count == 0 or any(map(_is_doubtful, self._seen - self._in_trial))
+
     def _is_wanted(self) -> bool:
         if self._kinds is None or self._errors >= ERRORS_MAX or time.monotonic() < self._not_before:
             return False
         if self._is_trusted and not self.has_unchecked_classes():
+            return False
+        if self._queue.deferred is not None and not self._is_worth_a_write():
             return False
         if len(self._seen) > self._covered:
             return True

@@ -104,6 +104,9 @@ class FrontEnd:
     def _before_savepoint(self) -> None:
         if self._is_launching():
             raise NotResumable(call_stack.FOR_SAVING_RANKS)
+        cell = self._run.cell
+        if cell and self._file.record.get("has_launched"):  # the run file is about to record the passed steps
+            cell.durability.require_write()
 
     def _on_savepoint(self) -> None:
         if not self._file.record.get("has_launched"):

@@ -12,6 +12,9 @@ There is no commit record. Each rank has two savepoints, labelled with their *ge
 the newest generation that all ranks have, and a round tells each rank not to overwrite that one. A rank may
 therefore die, or fail to save, at any moment. Across hosts, a round counts only what is in the mirror.
 
+A round may be *deferred* (autosave/durability.py). Each rank's store writes it when that rank ends, under the
+name that is not protected. If one of them cannot, the job continues at the protected generation.
+
 Each method of Board is one atomic step. A step for a round that is over changes nothing.
 """
 
@@ -53,6 +56,20 @@ def newest_common(stocks: Iterable[Collection[str]]) -> str:
     return max(set(first).intersection(*others), default="")
 
 
+def may_defer(common_age: float | None, write_gaps: Iterable[float | None]) -> bool:
+    """Returns whether the ranks leave a round in memory. They write it once all can afford to, or one must.
+
+    `common_age` is that of the newest common generation, if this attempt has taken it. Each rank gives the age
+    from which its budget allows a write, or None if it must write.
+    """
+    longest = 0.0
+    for gap in write_gaps:
+        if gap is None:
+            return False
+        longest = max(longest, gap)
+    return common_age is not None and common_age < longest
+
+
 @dataclass
 class Board:
     """What the ranks of one attempt share.
@@ -66,6 +83,7 @@ class Board:
     front: Counts = field(default_factory=dict)  # while MEETING
     copier: int | None = None  # while MEETING: one of the ranks whose reason is COPYING
     keep: str = ""  # while SAVING: the generation that no rank may overwrite
+    defers: bool = False  # while SAVING: see may_defer()
     closer: int | None = None  # the rank that has ended the round
     ended: int | None = None  # the first rank that takes part in no more rounds
     is_last: bool = False  # a rank exits at the savepoint that it has captured
@@ -107,11 +125,12 @@ class Board:
         if self.is_in(number, MEETING) and self.call == call:
             self.call += 1
 
-    def agree(self, number: int, call: int, keep: str) -> None:
+    def agree(self, number: int, call: int, keep: str, defers: bool) -> None:
         """Tells the ranks to save, if the call that all have answered still lasts."""
         if self.is_in(number, MEETING) and self.call == call:
             self.phase = SAVING
             self.keep = keep
+            self.defers = defers
             self.front = {}
 
     def make_last(self, number: int) -> None:

@@ -86,6 +86,7 @@ class RankProcess:
         self._waited = 0.0  # in that round
         self._reason = ""  # why it last passed a boundary in that round
         self._stock: dict[str, Stored] = {}
+        self._taken_at: dict[str, float] = {}  # monotonic, of this attempt's recent generations
         self._stock_round = 0  # in which it was read
         self._agreed: Board | None = None  # while it saves
         self._offered: agreement.Counts = {}  # its counts at the boundary where it last waited
@@ -94,7 +95,7 @@ class RankProcess:
         self._saved_round = 0  # the last one in which it has tried to save
         self._meeting: Meeting | None = None
         self._program, self._token = program, os.urandom(4).hex()
-        self._mirrored = Mirrored(keeper.ask) if job.spans_hosts else None
+        self._mirrored = Mirrored(keeper.ask_about_stored) if job.spans_hosts else None
         self._awaits_mirror = self._awaits_others = False  # at its end
         if not job.obstacle:
             try:
@@ -153,7 +154,7 @@ class RankProcess:
 
     def _read_stock(self, key: str) -> dict[str, Stored]:
         """Returns the stored savepoints by generation. Raises Refusal or Closed."""
-        ask = self._keeper.ask
+        ask = self._keeper.ask_about_stored
         try:
             names = savepoints.current_names(ask)
         except Refusal as error:
@@ -169,6 +170,13 @@ class RankProcess:
                 raise Refusal(message("saved-without-launcher"))
             stock[label["generation"]] = Stored(name, names[name], label)
         return stock
+
+    def _read_lasting_stock(self) -> dict[str, Stored]:
+        """Returns the stored savepoints, without the one that a deferred savepoint may replace at any time."""
+        execution = self._cell.execution
+        replaced = execution.last_name if self._cell.durability.holds_exact else None
+        stock = self._read_stock(execution.key)
+        return {generation: each for generation, each in stock.items() if each.name != replaced}
 
     def _read_first_stock(self, key: str) -> dict[str, Stored]:
         if self._mirrored is None:
@@ -406,6 +414,8 @@ class RankProcess:
         if advice is not Advice.SAVE:
             return False
         self._agreed, self._is_open = board, False
+        self._cell.durability.follow_ranks(board.defers, self._taken_at.get(board.keep))
+        self._taken_at = {name: at for name, at in self._taken_at.items() if name in self._stock}
         if board.keep:  # the save takes the other name
             kept = self._stock[board.keep]
             self._cell.execution.last_name, self._undo.kept_log = kept.name, kept.label["log"]
@@ -419,7 +429,7 @@ class RankProcess:
         is_urgent, patience = self._cell.schedule.urgent, 0.0
         try:
             if self._stock_round != number:
-                self._stock, self._stock_round = self._read_stock(self._cell.execution.key), number
+                self._stock, self._stock_round = self._read_lasting_stock(), number
                 patience = PATIENCE_S if is_urgent else CONFIRM_S
             if self._mirrored and self._mirrored.is_copying(self._stock, patience) and not is_urgent:
                 return message(COPYING)
@@ -431,14 +441,21 @@ class RankProcess:
         """Those that this rank would find wherever it is started next."""
         return sorted(self._mirrored.among(stock) if self._mirrored else stock)
 
+    def _age_of(self, generation: str) -> float | None:
+        """Returns the seconds since this process took the generation, or None if it did not."""
+        if generation not in self._taken_at:
+            return None
+        return time.monotonic() - self._taken_at[generation]
+
     def _wait(self, number: int) -> tuple[Board, Advice]:
         counts = self._offered = process_groups.counts()
         stock = self._safe_generations(self._stock)
+        write_gap = self._cell.durability.propose_gap()
         waited = PeerTime(self._pids)
         patience = self._pace(PATIENCE_S)
         try:
             while not waited.has_reached(patience) and not self._has_round_expired():
-                board, advice = self._rounds.wait(number, counts, stock)
+                board, advice = self._rounds.wait(number, counts, stock, write_gap, self._age_of)
                 if advice is not Advice.WAIT:
                     return board, advice
                 if board.is_urgent or self._cell.schedule.urgent:
@@ -469,6 +486,7 @@ class RankProcess:
     def describe(self, log: str) -> dict[str, Any]:
         assert self._agreed
         generation = agreement.name_generation(self._last_number + self._agreed.round, self._attempt)
+        self._taken_at[generation] = time.monotonic()
         return {"generation": generation, "follows": self._agreed.keep, "size": self._job.size, "log": log,
                 "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank)}
 

@@ -33,6 +33,7 @@ class Status:
     stock: list[str] = field(default_factory=list)  # its stored generations, while it waits
     reason: str = ""  # why it cannot wait at a boundary, if it knows
     is_captured: bool = False
+    write_gap: float | None = None  # while it waits; see agreement.may_defer()
 
     def waits_in(self, number: int) -> bool:
         return self.round == number and self.call is not None
@@ -74,18 +75,23 @@ class Rounds:
             if board.is_in(number, MEETING):
                 self._set_status(Status(number, reason=str(reason)))
 
-    def wait(self, number: int, counts: Counts, stock: list[str]) -> tuple[Board, Advice]:
-        """Offers a boundary at which no save of this rank is in flight. Repeat it while told to wait."""
+    def wait(self, number: int, counts: Counts, stock: list[str], write_gap: float | None = None,
+             age_of: Callable[[str], float | None] = lambda generation: None) -> tuple[Board, Advice]:
+        """Offers a boundary at which no save of this rank is in flight. Repeat it while told to wait.
+
+        The last two arguments are for agreement.may_defer().
+        """
         with self._meeting.lock:
             board = self._meeting.change(lambda board: board.advance(self._rank, number, counts, False))
             if not board.is_worth_waiting(number, counts):
                 return self.give_way(number)
             call = board.call
-            self._set_status(Status(number, call, stock))
+            self._set_status(Status(number, call, stock, write_gap=write_gap))
             if self._rank != 0 or not self._have_all(board, lambda status: status.call == call):
                 return board, Advice.WAIT
             keep = agreement.newest_common(status.stock for status in self._answers)
-            board = self._meeting.change(lambda board: board.agree(number, call, keep))
+            defers = agreement.may_defer(age_of(keep), (status.write_gap for status in self._answers))
+            board = self._meeting.change(lambda board: board.agree(number, call, keep, defers))
             return board, Advice.SAVE if board.is_in(number, SAVING) else Advice.WAIT
 
     def give_way(self, number: int) -> tuple[Board, Advice]:

@@ -46,6 +46,11 @@ class Timeline:
     def __init__(self) -> None:
         self._last: dict[bool, Point] = {}  # by exactness
 
+    def copy(self) -> Timeline:
+        other = Timeline()
+        other._last = dict(self._last)
+        return other
+
     def extend(self, last: Point, is_exact: bool) -> None:
         self._last[is_exact] = last
 

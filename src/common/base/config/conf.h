@@ -89,6 +89,8 @@
       "prune old versions beyond this size; 0: no limit; auto: the data folder's default")     \
     X(space_budget, "space-budget", STR, "auto", "MIB|auto",                                   \
       "space for all saved state; 0: no budget; auto: half of what other files leave free")    \
+    X(write_budget, "write-budget", STR, "auto", "MIB|auto",                                   \
+      "disk writes of savepoints per day; 0: write all; auto: 0.5 TB, or 0 with a mirror")     \
     X(autosave_interval, "autosave-interval", INT, "60", "SECONDS",                            \
       "time between savepoints inside a long cell; 0: none")                                   \
     X(auto_continue, "auto-continue", BOOL, "false", "",                                       \
