@@ -121,7 +121,7 @@ class Durability:
             return False
         if is_exact not in self._durable_at or self._queue.failures is not self._failures:
             return False
-        if self._schedule.is_forced():
+        if self._schedule.is_forced() or self._schedule.expected_interval() >= write_budget.UNWRITTEN_MAX_S:
             return False
         if not is_exact:
             return True
