@@ -118,7 +118,7 @@ def assert_script_survives(ends, choices, folder):
         assert read_files(cli.work / "out") == run_plainly(source, folder)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(1, 20))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.extended) for n in range(1, 20))])
 def test_five_seeded_kills(seed, tmp_path):
     choices = random.Random(seed)
     assert_script_survives(choices.sample(list(KILLS.values()), 5), choices, tmp_path)
