@@ -15,13 +15,14 @@ import time
 
 from reitos.autosave import service
 from reitos.kernel import kernel
-from reitos.state.daemon import sender
+from reitos.state.daemon import sender, streaming
 
 STORE_S = 120
-COPY_S = 0.01  # roughly, for the tests' arrays
+COPY_S = 0.003  # roughly, for the tests' arrays
 
 
 def step(number):
+    streaming.SMALL_BYTES = 1 << 20  # so that a cheap savepoint can stay in memory
     with open(".cache/steps.json") as file:
         plan = json.load(file)
     os.write(1, b"step %d\n" % number)
@@ -92,6 +93,11 @@ def pause():
     save()
 
 
+def stop():
+    kernel.keeper.request_stop()
+    _wait(lambda: service._active.schedule.urgent)
+
+
 def fail():
     raise RuntimeError("cue")
 
@@ -108,14 +114,14 @@ def kill_store():
 
 
 def _before_copy(action):
-    streaming = kernel.keeper.saver.streaming
-    plan = streaming.plan
+    policy = kernel.keeper.saver.streaming
+    plan = policy.plan
 
     def preceded(buffers):
         action()
         return plan(buffers)
 
-    streaming.plan = preceded
+    policy.plan = preceded
 
 
 def kill_store_in_copy():

@@ -15,7 +15,7 @@ from long_cells import LongCellNotebook, start_daemon
 from rank_jobs import RankJob
 from waiting import DEADLINE, scaled
 
-# Only the cues take savepoints, and the default budget would allow a write every 12 s.
+# Only the cues take savepoints, and the budget allows no write during a test.
 SETTINGS = {"REITOS_STATE_AUTOSAVE": "600", "REITOS_WRITE_BUDGET": "1", "OPENBLAS_NUM_THREADS": "1"}
 PROGRAM = '''
 import os, random, zlib, numpy as np, deferral_cues
@@ -23,7 +23,7 @@ from pathlib import Path
 out = Path("out" + os.environ.get("RANK", ""))
 out.mkdir()
 random.seed(1)
-weights = [np.arange(17 << 18, dtype=np.uint32) + part for part in range(4)]
+weights = [np.arange(1 << 20, dtype=np.uint32) + part for part in range(4)]
 rare, notes = np.zeros(1 << 18), {}
 held = open(out / "held.log", "w")
 for step in range(STEPS):
@@ -57,6 +57,7 @@ KILLS = {
 OTHER_ENDS = {
     "error": ([], ["fail"], {"last"}),
     "no next savepoint": (["pass_half_an_hour", "is_written"], ["kill_store", "kill_program"], {"last"}),
+    "stop": ([], ["stop", "is_written", "kill_store", "kill_program"], {"last"}),
     "time limit": (["near_time_limit", "is_written"], ["kill_store", "kill_program"], {"last"}),
 }
 STEPS_PER_ATTEMPT = 8
@@ -141,7 +142,7 @@ def test_the_option_and_the_mirror(budget, has_mirror, expected):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("budget", ["0", "1000000000"])
+@pytest.mark.parametrize("budget", ["0", "1000000000"], ids=["off", "ample"])
 def test_savepoints_that_fit_are_written(budget):
     with closing(Cli()) as cli:
         cli.env.update(SETTINGS, PYTHONPATH=install_cues(cli.home, cli.work), REITOS_WRITE_BUDGET=budget)
@@ -178,10 +179,11 @@ def test_a_notebook(tmp_path):
         assert f"from {running['savepoint']['durable_time']}, which is on disk" in running["detail"]
 
         write_plan(nb.folder, {3: ["fail"], **plan_attempt(4, 1, (["pause"], [], {}))[0]})
-        paused = nb.c.execute("%reitos continue", timeout=DEADLINE)
+        paused = nb.c.execute("%reitos continue", cell_id="loop")
         assert [error["content"]["ename"] for error in paused.of("error")] == ["CellPaused"]
         write_plan(nb.folder, {6: ["fail"], 7: ["save"], 8: ["save"], 9: ["is_deferred"]})
-        assert re.findall(r"shown (\d+)", nb.text("%reitos continue")) == list(map(str, range(14)))
+        finished = nb.c.execute("%reitos continue", cell_id="loop")
+        assert re.findall(r"shown (\d+)", finished.text) == list(map(str, range(14)))
         assert read_files(nb.folder / "out") == run_plainly(source, tmp_path)
 
 
