@@ -14,11 +14,11 @@ def savepoint(wait=60.0):
             train(model)
             reitos.savepoint(wait=0)
     """
-    from reitos.kernel import kernel
-    if kernel.keeper is None:
+    from reitos.kernel import current
+    if current.keeper is None:
         raise RuntimeError("no state is kept in this process; select the kernel Python 3 (REITOS), "
                            "or run `%load_ext reitos`")
-    return kernel.keeper.saver.savepoint(wait)
+    return current.keeper.saver.savepoint(wait)
 
 
 def load(source, name):

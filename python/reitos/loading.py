@@ -84,7 +84,7 @@ def _parse_source(text: str) -> Source:
 
 def _run_command(verb: str, *arguments: str, output: IO[bytes] | int = subprocess.PIPE) -> bytes:
     command = [programs.find_program("reitos")]
-    if keeper := getattr(sys.modules.get("reitos.kernel.kernel"), "keeper", None):
+    if keeper := getattr(sys.modules.get("reitos.kernel.current"), "keeper", None):
         command += ["--data", os.path.dirname(os.path.dirname(keeper.link.path))]
     done = subprocess.run([*command, verb, *arguments], stdin=subprocess.DEVNULL, stdout=output,
                           stderr=subprocess.PIPE, timeout=COMMAND_TIMEOUT_S, check=False)

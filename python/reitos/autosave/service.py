@@ -14,15 +14,12 @@ import types
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from reitos.autosave import NotResumable, before_pause, command, continuation, file_guard
+from reitos.autosave import NotResumable, before_pause, command, file_guard
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, SUSPENDED, ContinuedOutput, read_preemption_ticket
-from reitos.autosave.corrections import edited_cell
-from reitos.autosave.corrections.corrections import Corrections, Policy
-from reitos.autosave.corrections.frames import PlaceGone
-from reitos.autosave.corrections.suspended import LoadAgain
+from reitos.autosave.corrections.policy import Policy
 from reitos.autosave.durability import WriteTerms
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
@@ -433,6 +430,7 @@ class Autosaver:
                 self._saver.flush_large_saves()  # the state is about to be replaced
                 source = found.source
                 if self._policy(request, metadata) is not Policy.NONE:
+                    from reitos.autosave.corrections import edited_cell
                     source = edited_cell.find(found, request, metadata, self._notebook, self._saver.ask)
                 from reitos.autosave.setup import notebook_acceptance
                 request, source = notebook_acceptance.complete(request, source, found, self._notebook,
@@ -463,6 +461,7 @@ class Autosaver:
             raise UsageError(losses.join([message("cannot-continue", why=why), "."], ""))
         if found.is_opened:  # its variables are there already
             raise UsageError(losses.join([message("cannot-continue", why=found.obstacle), "."], ""))
+        from reitos.autosave import continuation
         try:
             notes, has_locals = continuation.restore_snapshot(self._checkout, found, request)
         except NotResumable as error:
@@ -519,6 +518,11 @@ class Autosaver:
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
         self.failure = message("loading-interrupted")  # unless it gets to the end
+        # The host has imported these already, if it expects to continue; see script/preload.py.
+        from reitos.autosave import continuation
+        from reitos.autosave.corrections.corrections import Corrections
+        from reitos.autosave.corrections.frames import PlaceGone
+        from reitos.autosave.corrections.suspended import LoadAgain
         self._export_answer()
         self._recovery.withdraw_notice()
         self._output = ContinuedOutput(self._host, self._notices, self._transcript,

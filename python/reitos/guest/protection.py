@@ -19,7 +19,7 @@ from reitos.guest.host import GuestHost
 from reitos.guest.offer import Offer
 from reitos.guest.store import Store
 from reitos.ipython_api import UsageError
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.launch.package import expose_shell
 from reitos.patches.patching import Patch
@@ -80,7 +80,7 @@ class Protection:
         EVENTS.install(shell.events.register, "pre_run_cell", self._offer.after_cell_has_started)
         EVENTS.install(shell.events.register, "pre_run_cell", self._report_cell_start)
         EVENTS.install(shell.events.register, "post_run_cell", lambda result: self._store.report_cell(0))
-        vars(kernel)["keeper"] = keeper
+        current.keeper = keeper
         magics.register(shell, keeper, commands=GuestCommands(keeper, self._offer, self.describe, store.data))
         EVENTS.install(shell.register_magic_function, reject_request, "cell", "reitos")
         PROCESS.install(atexit.register, self._at_exit)

@@ -13,8 +13,10 @@ import os
 import time
 
 from reitos import magics
+from reitos.autosave import continuation  # noqa: F401 - now, because a kernel may outlive an upgrade
+from reitos.autosave.corrections import edited_cell  # noqa: F401 - likewise
 from reitos.autosave.transcript import Transcript
-from reitos.kernel import hidden_gpus, pause_request, stepping_aside
+from reitos.kernel import current, hidden_gpus, pause_request, stepping_aside
 from reitos.kernel import kernel_hooks as hooks
 from reitos.kernel.cell_events import CellEnd, CellStart, RequestEvents, SaveScheduler
 from reitos.kernel.cell_outcome import CellOutcome
@@ -34,10 +36,15 @@ from reitos.state.process import ambient, environment, secret_values
 from reitos.state.restoring.recovery import RESTORE_S
 from reitos.wording.messages import message
 
-keeper = None
-
 HIDDEN_GPUS = Patch("IPython's post_run_cell",
                     "With shared GPUs, explains an error that a request for too few GPUs has caused.")
+
+
+def __getattr__(name):
+    """Returns `keeper`, the released name of current.keeper."""
+    if name != "keeper":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return current.keeper
 
 
 class KernelKeeper(Keeper):
@@ -166,7 +173,6 @@ def prepare_demand(made):
 
 def attach(app, path, restore, log_fd):
     """Called once, before an initialised kernel serves. Returns why its state cannot be saved, or None."""
-    global keeper
     from tornado.ioloop import IOLoop
     made = KernelKeeper(KernelHost(app, IOLoop.current().asyncio_loop), path, restore, log_fd)
     demand = prepare_demand(made)
@@ -186,7 +192,7 @@ def attach(app, path, restore, log_fd):
         HIDDEN_GPUS.install(app.shell.events.register, "post_run_cell",
                             lambda done: hidden_gpus.explain(made.notices.show, done))
     gate_interrupt.install(app.shell)
-    keeper = None if made.link.refused else made
+    keeper = current.keeper = None if made.link.refused else made
     if demand and keeper:
         demand.start(keeper.host, keeper.autosave, keeper.idle, keeper.changes, keeper.cells)
     magics.register(app.shell, keeper, made.link.refused or "", os.path.dirname(os.path.dirname(path)))

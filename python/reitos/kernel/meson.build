@@ -2,6 +2,7 @@ kernel_files = files(
   '__init__.py',
   'cell_events.py',
   'cell_outcome.py',
+  'current.py',
   'event_guard.py',
   'final_save.py',
   'first_request.py',

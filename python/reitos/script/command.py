@@ -10,7 +10,7 @@ from types import CodeType
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
-from reitos.script import Refused, dry_run, in_cell, report
+from reitos.script import Refused, dry_run, in_cell, preload, report
 from reitos.script.children import runs
 from reitos.script.job import Attempt
 from reitos.script.notify import notify
@@ -116,6 +116,9 @@ def main() -> None:
         if step and not step.is_discarded:
             launch.require_same_size(step.path, step.size, file)
         _provide_extension()
+        preload.import_for_saving()
+        if file.earlier or seat:
+            preload.import_for_continuing()
         from reitos.script import dry_job, run_identity, step_files
         from reitos.script.front_ends.front_end import FrontEnd
         from reitos.script.run import Run

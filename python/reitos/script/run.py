@@ -26,7 +26,7 @@ from reitos.autosave.execution import key_of
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
 from reitos.script import Refused, child_programs, dry_run, report, run_identity, source, stale_savepoint
@@ -100,7 +100,7 @@ class Run:
         os.environ.setdefault("REITOS_STATE_AUTOSAVE", interval)
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         keeper = Keeper(self._host, f"{data}/run/state.sock", False, log)
-        self._keeper = vars(kernel)["keeper"] = keeper  # for reitos.savepoint()
+        self._keeper = current.keeper = keeper  # for reitos.savepoint()
         self._ending = Ending(keeper, file, control)
         self._time_limit = TimeLimit(keeper)
         keeper.stop_terms.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)

@@ -18,6 +18,7 @@ import warnings
 from typing import Any
 
 from reitos.patches.patching import Patch
+from reitos.script import preload
 
 FUTURE_FLAGS = __future__.annotations.compiler_flag | __future__.barry_as_FLUFL.compiler_flag
 
@@ -120,10 +121,12 @@ class Script:
         if getattr(sys.flags, "safe_path", False):
             return
         folder = os.getcwd() if self.module else os.path.dirname(os.path.realpath(self.path))
-        sys.path.insert(0, folder)
         ours = {name for name, module in sys.modules.items() if "." not in name and _is_from_path(module)}
         hidden = {name for name in ours - at_start - {"reitos"}
                   if os.path.isfile(f"{folder}/{name}.py") or os.path.isfile(f"{folder}/{name}/__init__.py")}
+        if hidden:
+            preload.import_for_continuing()  # later, it would get the script's module
+        sys.path.insert(0, folder)
         for name in [name for name in sys.modules if name.partition(".")[0] in hidden]:
             del sys.modules[name]
 

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import enum
 import gc
 import inspect
 import linecache
@@ -46,6 +45,7 @@ from reitos.autosave.corrections import (
     verdicts,
 )
 from reitos.autosave.corrections.plan import NEVER, Plan
+from reitos.autosave.corrections.policy import Policy
 from reitos.autosave.corrections.redefinitions import Redefinitions, unify_classes
 from reitos.autosave.corrections.revision import differs
 from reitos.autosave.planning.changes import ChangePlan, Verdict
@@ -62,14 +62,6 @@ from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.process import modules
 from reitos.wording.losses import code_of
 from reitos.wording.messages import message
-
-
-class Policy(enum.Enum):
-    """Which edits a cell takes without an option."""
-
-    ALL = enum.auto()  # a user has asked to continue
-    NOT_RUN = enum.auto()  # a script or batch notebook: edits to comments, and to code that has not run
-    NONE = enum.auto()  # the cell continues by itself, or as it was saved
 
 
 def _require_same_source(saved: SavedFunction) -> None:

@@ -16,6 +16,7 @@ corrections_files = files(
   'passed_lines.py',
   'places.py',
   'plan.py',
+  'policy.py',
   'redefinitions.py',
   'review.py',
   'revision.py',

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any
 
 from reitos import programs, script
 from reitos.patches.patching import Patch
-from reitos.script import Refused, report
+from reitos.script import Refused, preload, report
 from reitos.script.children.runs import Runs
 from reitos.script.job import Rank
 from reitos.script.ranks import launch
@@ -269,6 +269,7 @@ def _become_run(place: Place, code: RankCode, is_forked: bool) -> Run | None:
 def become_spawned_run(at_start: set[str], place: Place, path: str, module: str, arguments: list[str],
                        is_seeded: bool) -> None:
     global _spawned_run
+    preload.import_for_saving()
     from reitos.state.common.reflection import own_modules
     if is_seeded:
         del os.environ[SEED]

@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.kernel.keeper import Keeper
 from reitos.wording.messages import message
 
@@ -17,8 +17,8 @@ ROUND_S, POLL_S = 15, 0.005
 
 def keeper() -> Keeper:
     """Returns the Keeper of this process, which must have one."""
-    assert kernel.keeper is not None
-    return kernel.keeper
+    assert current.keeper is not None
+    return current.keeper
 
 
 class Taken:

@@ -41,7 +41,7 @@ def read_metric(namespace: dict[str, Any], name: str) -> float:
 
 
 def find_keeper() -> Any:
-    keeper = getattr(sys.modules.get("reitos.kernel.kernel"), "keeper", None)
+    keeper = getattr(sys.modules.get("reitos.kernel.current"), "keeper", None)
     if keeper is None:
         raise RuntimeError("Cannot record: this kernel does not save its state. Check that the daemon does "
                            "not run with --no-state, and see the kernel's stderr.log.")

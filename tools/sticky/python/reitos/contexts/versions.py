@@ -45,7 +45,7 @@ class SavedVersion:
         self._is_portable = is_portable
         self._files: list[int] = []  # the image, then the store's files that it refers to
         self.identity: object  # for the task cache
-        keeper = getattr(sys.modules.get("reitos.kernel.kernel"), "keeper", None)
+        keeper = getattr(sys.modules.get("reitos.kernel.current"), "keeper", None)
         options = ["--data", str(Path(keeper.link.path).parents[1])] if keeper else []
         if notebook is not None:
             self._export(options, os.path.abspath(notebook), version)
