@@ -11,7 +11,11 @@ import time
 
 from reitos.autosave import service
 from reitos.autosave.clocks import moments
-from reitos.state import kernel
+
+try:
+    from reitos.kernel import current as kernel  # the other would load modules that a script omits
+except ImportError:  # an earlier release
+    from reitos.state import kernel
 
 INTERVAL = 10 ** 6  # for REITOS_STATE_AUTOSAVE: the timer never fires
 HOURS_AGO = {moments.WALL: 1, moments.LOCAL: 2, moments.MONOTONIC: 3, moments.PROCESS: 4, moments.THREAD: 5}

@@ -49,7 +49,8 @@ def _read_stop(number):
 def step(rank, number):
     """Call it on all ranks, in each step. They save after every third."""
     os.write(1, f"step {number} of rank {rank}\n".encode())
-    keeper = getattr(sys.modules.get("reitos.kernel.current"), "keeper", None)
+    of_earlier_release = sys.modules.get("reitos.kernel.kernel")
+    keeper = getattr(sys.modules.get("reitos.kernel.current", of_earlier_release), "keeper", None)
     cell, barrier = keeper and keeper.autosave.running, sys.modules["torch.distributed"].barrier
     if not cell or not cell.ranks:
         return
