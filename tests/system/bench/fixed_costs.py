@@ -1,8 +1,10 @@
-"""CPU time of a new server's first answer, and of a trivial cell beside 10,000 variables."""
+"""CPU time of a new server's first answer, of an empty script and of a trivial cell."""
 
 import argparse
 import os
+import resource
 import statistics
+import subprocess
 import sys
 import tempfile
 from contextlib import closing
@@ -45,11 +47,40 @@ def plain_first_answer_ms():
             kernel.shutdown_kernel(now=True)
 
 
-def trivial_cell_ms(nb):
+def command_ms(folder, *words):
+    """Returns the CPU time of a command's own process, and of those that it waits for."""
+    env = {**os.environ, **home_variables(folder), "REITOS_PYTHON": str(PYTHON)}
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    subprocess.run(words, cwd=folder, env=env, check=True, timeout=DEADLINE)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1e3
+
+
+def compare_empty_script(rounds):
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "empty.py").touch()
+        protected = REPO / "build/reitos", "run", "empty.py", "--resume"
+        command_ms(folder, *protected)  # creates the data folder
+        print_row("Empty script under `reitos run --resume`", "Plain Python",
+                  [(command_ms(folder, *protected), command_ms(folder, PYTHON, "empty.py")) for _ in rounds])
+
+
+def compare_with_no_state(rounds):
+    options = {"python": PYTHON, "preload": "", "spares": 0}
+    with closing(Daemon(**options)) as saving, closing(Daemon(no_state=True, **options)) as plain:
+        notebooks = [Notebook(daemon.start()) for daemon in (saving, plain)]
+        for nb in notebooks:
+            nb.run("import numpy, pandas\nx = 0")
+        notebooks[0].calm()
+        print_row("`x += 1` with NumPy and pandas imported, kernel", "`--no-state`",
+                  [[trivial_cell_ms(nb, "x += 1") for nb in notebooks] for _ in rounds])
+
+
+def trivial_cell_ms(nb, source="x = {i}"):
     pid = nb.pid()
     before = cpu_ns([pid])
     for i in range(CELLS):
-        nb.run(f"x = {i}")
+        nb.run(source.format(i=i))
     return (cpu_ns([pid]) - before) / 1e6 / CELLS
 
 
@@ -71,6 +102,8 @@ def main():
         full.calm()
         print_row("Trivial cell with 10,000 variables, kernel", "Empty kernel",
                   [(trivial_cell_ms(full), trivial_cell_ms(empty)) for _ in rounds])
+    compare_with_no_state(rounds)
+    compare_empty_script(rounds)
     print("\n" + format_machine(host, host["command"]))
 
 
