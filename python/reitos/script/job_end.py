@@ -26,7 +26,7 @@ from reitos.wording.messages import message
 
 STOP_S = 900  # the longest that a run takes to save and exit after SIGTERM (kernel/final_save.py)
 RELEASE_S = 2400  # it includes the wait for the mirror (mirror_wait.py)
-MIRROR_S = 150  # a store gives it two minutes
+STORE_S = 900  # to write a savepoint from memory, and then two minutes for the mirror
 POLL_S = 0.02
 ATTEMPT_NAME = re.compile(r"attempt-[0-9a-f-]{36}")
 RECORD_NAME = re.compile(r"[\w.]+-[0-9a-f]{10}(-\d+)?\.(done|files|address)")
@@ -81,14 +81,19 @@ def finish_ranks(attempt: Attempt, launcher: str) -> None:
         report(message("finished-ranks-not-released", why=error))
 
 
-def await_stores(attempt: Attempt, launcher: str) -> None:
-    """torchrun kills its ranks 30 s after SIGTERM, but the job must last until the mirror has their state."""
-    deadline = time.monotonic() + MIRROR_S
+def await_stores(attempt: Attempt, launcher: str | None = None) -> None:
+    """Waits until the stores of killed programs have exited: those of `launcher`, or else all.
+
+    They may still be writing a savepoint to the disk or the mirror, and the end of the job would kill them.
+    """
+    deadline = time.monotonic() + STORE_S
     with contextlib.suppress(OSError):  # the command has removed the job's folder
-        for rank in attempt.members() if "mirror" in attempt.settings else ():
-            if rank.size == 1 or rank.launcher != launcher or rank.is_running_here():
+        for member in attempt.members():
+            if launcher not in (None, member.launcher) or member.is_running_here():
                 continue
-            while run_file.is_being_stored(rank.run_file) and time.monotonic() < deadline:
+            while run_file.is_being_stored(member.run_file) and time.monotonic() < deadline:
+                if run_file.is_running(member.run_file):  # on another host, or in another attempt
+                    break
                 time.sleep(POLL_S)
 
 
@@ -167,6 +172,7 @@ def main() -> None:
         attempt = Attempt(path)
         if signalled in ("relayed", "terminated"):
             _stop_members(attempt, signalled == "relayed")
+        await_stores(attempt)
         if code == 0:
             finish_ranks(attempt, "")
         if notify_command and (code == 0 or not signalled):

@@ -37,6 +37,16 @@ def parse(data: bytes) -> dict[str, Any] | None:
     return record if all(type(word) is str for word in record["arguments"]) else None
 
 
+def is_running(path: str) -> bool:
+    """Returns whether a script has locked the file's first byte. Not for the run's own process."""
+    try:
+        with open(path, "r+b") as file:
+            os.lockf(file.fileno(), os.F_TEST, 1)
+    except OSError as error:
+        return error.errno in (errno.EAGAIN, errno.EACCES)
+    return False
+
+
 def is_being_stored(path: str) -> bool:
     """Whether the process that stores the run's savepoints has yet to exit. Not for the run's own process."""
     try:

@@ -309,6 +309,9 @@ void keep_close(struct keep *k)
     if (!k)
         return;
     stop_standing_by(k);
+    /* This can take minutes. Other runs are served meanwhile, and a successor is told to wait. */
+    while (statechan_has_orphaned_save(k->chan))
+        uv_run(k->loop, UV_RUN_ONCE);
     statechan_free(k->chan);
     if (*k->ended)
         record_end(k);

@@ -48,6 +48,8 @@ int statechan_new(const struct statechan_conf *c, struct statechan **ret,
                   struct err *e) WARN_UNUSED;
 /* Creates the socket anew, after it was deleted. Connected kernels are not affected. */
 int statechan_listen_again(struct statechan *sc, struct err *e) WARN_UNUSED;
+/* NULL-safe. Whether a dead process has left a save in shared memory that is not published yet. */
+bool statechan_has_orphaned_save(const struct statechan *sc);
 /* NULL-safe. Waits for saves under way; kernels keep what was not acknowledged. */
 void statechan_free(struct statechan *sc);
 

@@ -69,6 +69,16 @@ static bool has_orphaned_save(const struct conn *c)
     return false;
 }
 
+bool statechan_has_orphaned_save(const struct statechan *sc)
+{
+    if (!sc)
+        return false;
+    for (struct list *it = sc->conns.next; it != &sc->conns; it = it->next)
+        if (has_orphaned_save(container_of(it, struct conn, link)))
+            return true;
+    return false;
+}
+
 bool statechan_awaits_orphaned_save(const struct conn *c)
 {
     list_foreach(it, &c->sc->conns)

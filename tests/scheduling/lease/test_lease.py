@@ -718,13 +718,14 @@ def test_need_of_a_kernelspec(shared):
     server.stop_kernel(kid)
 
 
-def test_staging_area_of_a_child_does_not_count_towards_the_memory_limit(notebooks):
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_staging_area_of_a_child_does_not_count_towards_the_memory_limit(notebooks, is_shared):
     a, = notebooks(1)
-    a.run("""%%reitos mem=300M
+    a.run(f"""%%reitos mem=300M
 import os, time
 from reitos import _state
 if not os.fork():
-    _state.hold_staging(400 << 20, 1 << 40)
+    _state.hold_staging(400 << 20, 1 << 40, [], {is_shared})
     while _state.staging_area()[2] and _state.staging_area()[3] < 400 << 20: time.sleep(0.01)
     time.sleep(1)
     os._exit(0)

@@ -232,9 +232,10 @@ class Changes:
         if self.whole:
             return set()
         used = {other for _, _, imports, *_ in info.values() for other in imports}
+        used |= self.withdrawn  # the store lacks what is known of these
         return {name for name, (digest, _, imports, *_) in info.items()
                 if digest is not None and not imports and name not in used and name in self.names
-                and self.names[name].digest == digest and not self.names[name].imports} - {None} - self.withdrawn
+                and self.names[name].digest == digest and not self.names[name].imports} - {None}
 
     # ---- saving ----
 
