@@ -79,6 +79,22 @@ print(reitos.savepoint(), windows, page_locks._has_failed)""").split()
     assert a.text("print(*map(start_of, (first, second, *more)))") == "5 11 12 13"
 
 
+def test_gpu_changes_in_a_withdrawn_savepoint_reach_the_next(lab):
+    a = lab.notebook(f"import os, reitos; del os.environ['REITOS_SNAPSHOT_MIB']\n{TENSORS}")
+    a.run(f"""def defer():
+    keeper = {KEEPER}
+    record = keeper.cells.savepoint_record()
+    record.autosave = record.may_defer = record.replaces_deferred = True
+    keeper.saver.state.note_code('first')
+    keeper.saver.save(record)
+    assert keeper.queue.deferred
+more = [pattern(i).cuda() for i in range(4)]
+find().copy_(pattern(7)); defer()
+first.copy_(pattern(5)); defer()""")
+    crash(a)
+    assert a.text("print(*map(start_of, (first, second, *more)))") == "5 7 0 1 2 3"
+
+
 def test_saves_do_not_need_a_released_gpu(lab):
     a = lab.notebook(TENSORS, "find().copy_(pattern(2));")
     a.calm(compared=False)
