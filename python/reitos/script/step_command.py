@@ -16,10 +16,22 @@ from reitos.script.job import Attempt
 
 RANK_ARGUMENT = re.compile(r"--local[-_]rank=\d+")
 SUFFIX = ".command"  # of a step's file in the attempt's folder
+# MPI's launchers, and the logins through which they reach a node, give these another value on each node.
+OF_ONE_NODE = re.compile(r"MPI_LOCAL(RANKID|NRANKS)|MPICH_INTERFACE_HOSTNAME|DBUS_SESSION_BUS_ADDRESS"
+                         r"|(HYDI|MPIR_CVAR|I_MPI|MV2|PALS|ORTE|PRTE|SSH|XDG_SESSION)_\w+")
 
 
 def digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value).encode()).hexdigest()[:10]
+
+
+def _is_of_one_node(name: str) -> bool:
+    """Returns whether a variable would keep the ranks of several torchruns from naming their step alike."""
+    if "TORCHELASTIC_RUN_ID" not in os.environ:
+        return False
+    if os.environ.get("LOCAL_WORLD_SIZE") == os.environ.get("WORLD_SIZE"):
+        return False
+    return bool(OF_ONE_NODE.fullmatch(name))
 
 
 @dataclass
@@ -35,10 +47,13 @@ class StepCommand:
     instead_of: str = ""  # the name of an unfinished run that the user may have meant to continue
 
     @classmethod
-    def of_this_process(cls, called: Invocation, attempt: Attempt) -> StepCommand:
+    def of_this_process(cls, called: Invocation, attempt: Attempt, as_released: bool = False) -> StepCommand:
+        """Returns the present command. `as_released` counts a node's own variables, as earlier releases did."""
         arguments = [word for word in called.arguments if not RANK_ARGUMENT.fullmatch(word)]
         own = {name: os.environ[name] for name in attempt.own_variables()
                if not job_values.PLACEMENT.fullmatch(name)}
+        if not as_released:
+            own = {name: value for name, value in own.items() if not _is_of_one_node(name)}
         exact = digest([called.kind, called.target, arguments, os.getcwd(), own])
         values = job_values.present()
         program = [called.kind, called.target, os.getcwd()]
@@ -80,7 +95,8 @@ class StepCommand:
 
     def other_variables(self, other: StepCommand) -> list[str]:
         """Returns the names of the variables that the two commands set differently."""
-        return [name for name in sorted(self.variables | other.variables)
+        names = [name for name in sorted(self.variables | other.variables) if not _is_of_one_node(name)]
+        return [name for name in names
                 if set(self.variables.get(name, ())).isdisjoint(other.variables.get(name, ()))]
 
     def job_ids(self) -> set[str]:

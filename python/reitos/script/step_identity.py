@@ -72,6 +72,7 @@ class Identity:
         self._attempt = attempt
         self._source = source
         self._command = StepCommand.of_this_process(called, attempt)
+        self._released_digest = StepCommand.of_this_process(called, attempt, as_released=True).exact
         self._stem = re.sub(r"[^\w.]", "_", called.name.removesuffix(".py"), flags=re.ASCII)[:60]
         self._passed: Earlier | None = None  # the unfinished run that this step does not continue
 
@@ -128,7 +129,7 @@ class Identity:
         present = self._command
         command = StepCommand.decode(record.get("command"))
         if command is None:  # only its name tells which variables it had
-            if name_of(path).endswith(present.exact):
+            if name_of(path).endswith(self._released_digest):
                 return Earlier(path, present, present.arguments, [], [])
             command = replace(present, arguments=record["arguments"], job={}, first_job={},
                               program=[*present.program[:2], record["folder"]], exact="")
