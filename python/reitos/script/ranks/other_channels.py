@@ -22,7 +22,7 @@ from reitos.wording.messages import message
 MPI_LIBRARY = re.compile(rb" (/.*/libmpi(?:ch)?(?:[-_]\w+)?\.so[.\d]*)$", re.MULTILINE)
 # The module, the class and the method whose call starts it.
 STARTS = {
-    "Horovod": ("horovod.common.basics", "HorovodBasics", "__init__"),
+    "Horovod": ("horovod.common.basics", "HorovodBasics", "init"),
     "jax.distributed": ("jax._src.distributed", "State", "initialize"),
     "TensorFlow on several workers": ("tensorflow.python.eager.context", "Context", "enable_collective_ops"),
     "torch.multiprocessing in a task of srun or mpirun": ("torch.multiprocessing.spawn", "ProcessContext",
