@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import os
 from collections.abc import Callable, Sequence
 
@@ -75,12 +76,24 @@ class Receiver:
         self._repeats = repeats
         self._is_script = is_script
         self._equal: dict[Item, list[int]] = {}  # the versions of local files that had an item's content
+        self._pending_report: Callable[[], None] | None = None  # of missing files that the undo may bring back
+        files.rewound.subscribe(self._on_rewound)
 
     def forget_last_load(self) -> None:
         """Withdraws what receive() has told the undo log and the restore about the previous version."""
         self._files.arrived_ns = None
         self._files.unlike_mirror = None
+        self._pending_report = None
         moved_folder.carried = None
+
+    def _on_rewound(self) -> None:
+        if report := self._pending_report:
+            self._pending_report = None
+            report()
+
+    def _report_still_missing(self, left: Reasons, tell: Tell) -> None:
+        missing = {path: why for path, why in left.items() if not os.path.lexists(path)}
+        self._inventory.lost |= _report_losses(missing, {}, tell)
 
     def receive(self, manifest: Manifest, image: Sequence[int], tell: Tell) -> None:
         """Places the files of a version that is about to be loaded, and adopts them as this run's."""
@@ -164,6 +177,9 @@ class Receiver:
             left = left | {item.path: VANISHED for item in items if is_below(item.path, here.folder)}
             left = {path: why for path, why in left.items() if not os.path.lexists(path)}
             items = [item for item in items if not is_below(item.path, here.folder)]
+            if self._is_script and self._files.has_logs():  # the run itself may have deleted them later
+                self._pending_report = functools.partial(self._report_still_missing, left, tell)
+                left = {}
 
         marks = self._inventory.marks
         arrived = f"files {here.folder_id} {origin.token} {manifest.time_ns}"

@@ -84,6 +84,11 @@ def present() -> Values:
     return values
 
 
+def is_batch_job() -> bool:
+    """Returns whether a cluster's scheduler has started this process."""
+    return "job" in present().values()
+
+
 def replace(text: str, replacements: dict[str, str]) -> str:
     """Returns the text with each key replaced by its value, except inside a longer number."""
     found = sorted((value for value in replacements if value in text), key=len, reverse=True)

@@ -29,7 +29,16 @@ from reitos.autosave.savepoints import Autosave
 from reitos.kernel import current
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
-from reitos.script import Refused, child_programs, dry_run, report, run_identity, source, stale_savepoint
+from reitos.script import (
+    Refused,
+    child_programs,
+    dry_run,
+    report,
+    run_identity,
+    source,
+    stale_savepoint,
+    undo_folder,
+)
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.host import ScriptHost
@@ -105,8 +114,9 @@ class Run:
         self._time_limit = TimeLimit(keeper)
         keeper.stop_terms.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
         keeper.identify(kernel_id, data)
-        keeper.files.ignored = {os.path.realpath(path) for path in (
-            file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
+        streams = {os.path.realpath(f"/proc/self/fd/{fd}") for fd in (1, 2)}
+        keeper.files.ignored = {os.path.realpath(file.path), *streams}
+        keeper.files.console_logs = set(filter(os.path.isfile, streams))
         child_programs.install()
         run_identity.announce(script, file)
         names.script_sources[:], mark.script_folder = ("", script.text), os.getcwd()
@@ -164,6 +174,7 @@ class Run:
                                   start_over=self._file.advise(error))) from error
         atexit.unregister(self._at_exit)
         self._file.remove()
+        undo_folder.remove_if_unused(self._file)
         self._ending.await_store()
         return True
 
@@ -181,6 +192,8 @@ class Run:
             from reitos.script import other_machine
             other_machine.adopt(keeper.ask, file, self._script, keeper.carrier,
                                 self.rank is None or self.rank.number == 0)
+        if not self._ending.spans_hosts:
+            undo_folder.choose(keeper, file)
         if not self._ranks and file.earlier and self._has_saved_with_own_ranks():
             return self._find_with_own_ranks()
         if self._ranks:
@@ -415,6 +428,7 @@ class Run:
             self._ending.is_finished = is_finished
             label = self._finish_result() if has_succeeded else None
             keeper.end_script(is_finished)
+            undo_folder.remove_if_unused(self._file)
             has_versions = keeper.is_connected and (keeper.has_sent or self._file.earlier)
             if is_finished and (label or has_versions):
                 self._ending.release_savepoints(self._script.text, label)
@@ -460,6 +474,7 @@ class Run:
             self._ranks.leave()
         self._file.remove()
         self._keeper.end_script(True)
+        undo_folder.remove_if_unused(self._file)
         if self.has_saved():
             self._ending.release_savepoints(self._script.text, None)
         self._ending.await_store()
@@ -511,6 +526,7 @@ class Run:
             label = of_script.gather_ranks(self._keeper, step, self._file)
         self._ending.release_savepoints(self._script.text, label)
         self._file.remove()
+        undo_folder.remove_if_unused(self._file)
         self._ending.await_store()
 
     def _die_of_sigterm(self) -> None:

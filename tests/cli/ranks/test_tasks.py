@@ -13,10 +13,11 @@ from waiting import scaled
 
 sys.path.insert(0, str(BUILD / "python"))
 
-from reitos.script import job_end
+from reitos.script import invocation, job_end
 from reitos.script.job import Attempt, Member
 from reitos.script.ranks import tasks
 from reitos.script.ranks.store import LauncherStore
+from reitos.script.step_command import StepCommand
 from reitos.wording.messages import message
 
 SRUN = '''#!/bin/bash
@@ -166,6 +167,42 @@ def test_tasks_that_imitate_torchrun_do_not_wait_for_its_result(job, shell):
     done = shell(f"LOCAL_WORLD_SIZE=2 ./srun reitos run --resume --mirror {job.home}/mirror -- bash task.sh")
     assert done.returncode == 0 and len(done.out.split()) == 11
     assert message("result-of-several-launchers") in done.stderr
+
+
+@pytest.mark.extended
+def test_files_that_the_nodes_share_need_not_reach_the_mirror(job, shell):
+    options = f"--data {job.home}/node$SLURM_PROCID --mirror {job.home}/mirror"
+    done = shell(f"./srun bash -c 'reitos run --resume {options} -- bash task.sh'")
+    assert (done.returncode, len(done.out.split()), done.notices) == (0, 11, [])
+
+
+@pytest.mark.extended
+def test_horovod_ends_savepoints_only_once_it_is_started(job, shell):
+    (job.work / "horovod/common").mkdir(parents=True)  # a mock of its class
+    (job.work / "horovod/common/basics.py").write_text("class HorovodBasics:\n    def init(self): pass")
+    for call, count in ("", 0), ("init()", 1):
+        (job.work / "count.py").write_text(
+            f"from horovod.common.basics import HorovodBasics\ninit = HorovodBasics().init\n{call}")
+        done = shell(f"{RUN} ./srun bash task.sh")
+        assert done.returncode == 0
+        assert done.stderr.count(message("parallelism-unsupported", name="Horovod")) == count
+
+
+def test_torchruns_under_mpiexec_name_their_step_alike(tmp_path, monkeypatch):
+    (tmp_path / "job").write_text("variables=")
+    called = invocation.parse(["train.py"])
+
+    def command_on(node, as_released=False, **variables):
+        variables = {"TORCHELASTIC_RUN_ID": "none", "WORLD_SIZE": "2", "LOCAL_WORLD_SIZE": "1",
+                     "MPI_LOCALRANKID": node, "MPIR_CVAR_CH3_INTERFACE_HOSTNAME": node, **variables}
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        return StepCommand.of_this_process(called, Attempt(str(tmp_path)), as_released)
+
+    assert command_on("0") == command_on("1")
+    assert command_on("0", as_released=True).other_variables(command_on("1")) == []
+    assert command_on("0", WORLD_SIZE="1") == command_on("0", as_released=True, WORLD_SIZE="1")
+    assert command_on("0", RATE="1").exact != command_on("0", RATE="2").exact
 
 
 @pytest.mark.extended

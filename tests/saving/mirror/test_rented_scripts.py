@@ -3,9 +3,10 @@
 import re
 import shutil
 import signal
+import subprocess
 
 import pytest
-from cli import PYTHON, code
+from cli import BUILD, PYTHON, code
 from cuda_double import ML_PYTHON
 from long_cells import CUES
 from mirrored_home import container_layer
@@ -298,6 +299,40 @@ def test_working_folder_on_a_volume_is_left_to_the_undo(rent):
     said = machine(*RUN, rc=1).err  # without the undo log, the checkpoint that it removes next is gone
     assert "Files NOT returned to the savepoint" in said and "fetched.txt (no longer on this disk)" in said
     assert "Not replaced" not in said and not (machine.work / "data/fetched.txt").exists()
+
+
+def test_a_batch_job_returns_its_files_on_the_next_node(rent):
+    machine = rent(TRAIN)
+    machine.env["SLURM_JOB_ID"] = "4815"
+    kill_in_training(machine)
+    shutil.rmtree(machine.data)
+    (machine.work / "data/fetched.txt").unlink()
+    machine.env["SLURM_JOB_ID"] = "6234"
+    done = machine(*RUN)
+    assert done.out.startswith("step 3")
+    assert (machine.work / "metrics.csv").read_text().split() == list("012345"), done.err
+    assert "fetched.txt (no longer" in done.err and "checkpoint-2 (no longer" not in done.err
+    assert not list(machine.work.glob("*.resume*"))
+
+
+def test_console_logs_of_earlier_attempts_do_not_keep_files_from_returning(rent):
+    machine = rent(f'''import os
+{CUES}
+for step in range(6):
+    if not os.path.exists(f"done-{{step}}"):
+        open(f"done-{{step}}", "w").close()
+        print(step, flush=True)
+    os.system("echo >> logs/none_0i9s_b9f/attempt_0/1/stderr.log")  # as another rank of torchrun
+    save_if(step == 2)
+    kill_if(step == 4 and "REITOS_TEST_DOOMED" in os.environ)
+''')
+    (machine.work / "logs/none_0i9s_b9f/attempt_0/1").mkdir(parents=True)
+    with open(machine.work / "logs/4815.out", "w") as output:
+        subprocess.run([BUILD / "reitos", *RUN], cwd=machine.work, stdin=subprocess.DEVNULL, stdout=output,
+                       env={**machine.env, "REITOS_TEST_DOOMED": "1"}, timeout=DEADLINE, check=False)
+    machine.await_exit()
+    done = machine(*RUN)
+    assert done.out.split() == list("345") and "NOT" not in done.err, done.err
 
 
 def test_sigterm_credentials_limit_and_existing_files(rent, tmp_path):

@@ -57,6 +57,7 @@ from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
+from reitos.state.common.event import Event
 from reitos.state.common.host import Timer
 from reitos.state.common.ignored_paths import is_cached_data, is_followed
 from reitos.state.common.notices import Notices
@@ -98,6 +99,8 @@ class WrittenFiles:
         self.lineage, self._has_one_lineage = "", False
         self.ranks: Ranks | None = None
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
+        self.console_logs: set[str] = set()  # where a script's standard output and error go
+        self.rewound: Event[[]] = Event()  # the files are back at a savepoint, as far as they can be
         self.crashed_by_ns: int | None = None  # a time by which the last process had died, if one is known
         self.stopping = False  # the process exits at its next savepoint
         self.may_have_run_on = True  # the cell that continues next, beyond its savepoint
@@ -142,6 +145,10 @@ class WrittenFiles:
         """Returns whether a new run of this code records its changes in the named undo log."""
         folder = self.find_log(name)
         return folder is not None and os.path.dirname(folder) == self._cell_folder(source)
+
+    def has_logs(self) -> bool:
+        """Returns whether this host has undo logs of the running cell."""
+        return bool(self._logs)
 
     def find_log(self, name: str) -> str | None:
         """Returns the folder of a savepoint's undo log, if this host has it."""
@@ -244,7 +251,13 @@ class WrittenFiles:
 
     def _begin_run(self) -> None:
         self._for_each_log(UndoLog.begin_run, file_clock.barrier())
+        self._for_each_log(self._note_console_logs)
         self._set_heartbeat()
+
+    def _note_console_logs(self, log: UndoLog) -> None:
+        """Records them for the next attempt, whose own may have other names, as with a job's ID."""
+        for path in self.console_logs:
+            log.note_place(path, IGNORED)
 
     def on_paused(self) -> None:
         """Keeps, until the cell ends, each file that its clean-up code deletes or overwrites."""
@@ -606,6 +619,7 @@ class WrittenFiles:
             self._before_connect(log, path)
         for path in library_rows.open_in_caches():
             log.note_place(path, IGNORED, library_rows.MARK)
+        self._note_console_logs(log)
         return log
 
     def locate(self, content: Content) -> str:
@@ -655,6 +669,7 @@ class WrittenFiles:
                 self.start_log(written, {writer.content[0]: not writer.appends for writer in writers})
             if goes_back:
                 self._for_each_log(UndoLog.mark_going_back, folder, gap.end_ns)
+        self.rewound.emit()
         return notices
 
     def _undo(self, changes: Changes, log: UndoLog | None, folder: str, has_waited: bool,

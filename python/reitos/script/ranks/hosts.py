@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from reitos.wording.messages import message
@@ -67,11 +68,21 @@ class Hosts:
         machines = [place.machine for place in self.places]
         return machines.index(machines[rank]) if machines else 0
 
+    def count_nodes(self) -> int:
+        """Returns the number of hosts. Nodes with data folders of their own may be on one machine."""
+        return len({(place.machine, place.data) for place in self.places})
+
+    def all_reach(self, paths: Iterable[str]) -> bool:
+        """Returns whether there are several hosts, and all of them see these resolved paths."""
+        if not self.shared or self.count_nodes() < 2:
+            return False
+        return not any(is_private(folder, self.shared) for folder in set(map(os.path.dirname, paths)))
+
     def describe_gap(self) -> str:
         """Empty if the job continues wherever its ranks are placed."""
         if not self.shared:
             return message("hosts-lack-shared-folder")
-        if len({(place.machine, place.data) for place in self.places}) == 1:
+        if self.count_nodes() == 1:
             return ""
         mirrors = {place.mirror for place in self.places}
         servers = {place.machine for place in self.places if place.has_private_mirror}  # one may export it

@@ -18,10 +18,12 @@ from typing import Any
 from reitos.carry.manifest import FOLDER
 from reitos.carry.origin import birth_ns
 from reitos.kernel.keeper import Keeper
+from reitos.resources import job_values
 from reitos.script import Refused, job, other_machine, report, step_files
 from reitos.script.children import runs
 from reitos.script.job import Attempt
 from reitos.script.ranks import launch
+from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.results import sending
 from reitos.script.results.inputs import Inputs
 from reitos.script.results.label import Label, identify_command
@@ -133,8 +135,16 @@ class ScriptResult:
 
     def report_unsent(self, why: str) -> None:
         """Says that the finished run leaves no result, if it has files that end with this machine."""
-        if self.finish():
+        if self.finish() and not self._are_files_on_cluster():
             report(message("result-not-mirrored", why=why))
+
+    def _are_files_on_cluster(self) -> bool:
+        """Returns whether the nodes of a batch job share all of the run's files, which then outlast the job."""
+        ranks = self._keeper.files.ranks
+        if not isinstance(ranks, SharedUndo) or not job_values.is_batch_job():
+            return False
+        manifest = self._keeper.require_carrier().manifest
+        return ranks.hosts.all_reach([*(item.path for item in manifest.items), *manifest.left])
 
     def finish(self) -> Label | None:
         """Lists the files of the finished run. Returns their label, or None if there are none."""

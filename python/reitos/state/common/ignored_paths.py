@@ -25,6 +25,7 @@ NOT_THE_CELLS = re.compile(r"\.ipynb$|\.after-savepoint|tfevents|^(nohup\.out|sl
                            r"|^\.(~|#|nfs|git$|hg$|ipynb_checkpoints$|virtual_documents$|jupyter|vscode|idea$"
                            r"|local$|config$|conda$|venv$|DS_Store$|\w*_history$|\w*_cache$|.*\.sw.$)|~$"
                            r"|^node_modules$|^\.tmp[A-Za-z0-9]{6}$")  # the last: a killed write of safetensors
+TORCHRUN_LOG = re.compile(r"_\w{8}/attempt_\d+/(\d+/|filtered_)(stdout\.log|stderr\.log|error\.json)$")
 OUR_FOLDER_MARKS = {"on-demand.json", "meta.db", "pyvenv.cfg"}  # our logs and mirror, data folder, environments
 TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
 
@@ -64,6 +65,8 @@ def is_cached_data(path: str) -> bool:
 
 
 def is_incidental(path: str) -> bool:
+    if TORCHRUN_LOG.search(path):
+        return True
     return bool(NOT_THE_CELLS.search(os.path.basename(path))) or not is_followed(path)
 
 
