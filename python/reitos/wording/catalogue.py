@@ -474,6 +474,7 @@ TEXTS = {
     "python-unsupported": "{python} is not supported ({why})",
     "rank-absent": "rank {rank} did not start the same program",
     "rank-changes-shared-tensor": "it changes a tensor that it shares with its parent",
+    "rank-command-differs": "ranks 0 and {rank} started the program with different arguments or environment variables",
     "rank-count-differs": "the savepoint was taken by {saved} {ranks}, and this job has {size}. To continue, start {saved}. {advice}",
     "rank-has-ended": "rank {rank} has ended",
     "rank-layout-differs": "the ranks are spread over the hosts in another way: rank {rank} had local rank {old}, and now has {new}. The savepoint is intact. To continue, start the same number of ranks on each host as before",

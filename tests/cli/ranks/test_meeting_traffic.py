@@ -7,6 +7,7 @@ import pytest
 from memory_store import MemoryStore
 from reitos.script.ranks import meeting
 from reitos.script.ranks.agreement import IDLE, Advice, name_generation
+from reitos.wording.messages import message
 from waiting import DEADLINE
 
 STOCK = [name_generation(number, "0123abcd") for number in (1, 2)]
@@ -105,3 +106,16 @@ def test_an_exchange_needs_no_summary_from_rank_0(first):
         ranks[0].exchange("start", values[0], 0)
     assert ranks[2].poll("start") == values
     assert ranks[0].exchange("start", 0, 0) == values
+
+
+def test_ranks_with_different_commands_do_not_wait_for_each_other():
+    store = MemoryStore(3)
+
+    def call(job, step):
+        with pytest.raises(meeting.Absent) as raised:
+            meeting.count_restarts(store.connections[job.rank], job, step, DEADLINE)
+        return str(raised.value)
+
+    with ThreadPoolExecutor(3) as pool:
+        reasons = set(pool.map(call, store.jobs, ["train-0a", "train-0a", "train-1b"]))
+    assert reasons == {message("rank-command-differs", rank=2)}

@@ -33,8 +33,11 @@ OPEN, FULL, FAILED = "open", "full", "failed"  # a roll call
 
 
 class Absent(Exception):
-    def __init__(self, rank: int) -> None:
-        super().__init__(message("rank-absent", rank=rank))
+    def __init__(self, rank: int, has_other_command: bool = False) -> None:
+        if has_other_command:
+            super().__init__(message("rank-command-differs", rank=rank))
+        else:
+            super().__init__(message("rank-absent", rank=rank))
 
 
 def _digest(text: str) -> str:
@@ -53,12 +56,21 @@ def pace(seconds: float, size: int) -> float:
     return seconds * math.sqrt(max(1, size / SMALL_JOB))
 
 
-def _first_unsigned(store: Store, prefix: str, start: int, size: int) -> int:
-    """Returns the first rank from `start` on that has not signed a roll call, or `size`."""
-    for rank in range(start, size):
-        if store.swap(f"{prefix}/{rank}", UNSET, UNSET) == UNSET:
-            return rank
-    return size
+def _read_signatures(store: Store, prefix: str, known: list[bytes], size: int) -> None:
+    """Extends `known`, the signatures of the first ranks, up to the first rank that has not signed."""
+    for rank in range(len(known), size):
+        signature = store.swap(f"{prefix}/{rank}", UNSET, UNSET)
+        if signature == UNSET:
+            return
+        known.append(signature)
+
+
+def _close_full_call(signatures: list[bytes]) -> dict[str, object]:
+    """Returns the outcome of a roll call that all ranks have signed."""
+    for rank, signature in enumerate(signatures):
+        if signature != signatures[0]:
+            return {"state": FAILED, "absent": rank, "differs": True}
+    return {"state": FULL}
 
 
 def count_restarts(store: Store, job: Job, program: str, seconds: float) -> int:
@@ -67,12 +79,15 @@ def count_restarts(store: Store, job: Job, program: str, seconds: float) -> int:
     Their launchers count restarts differently: one that only follows another's restart does not count it.
     Rank 0 replaces the last roll call, the others sign whichever is open, and rank 0 closes the full one. So a
     dead rank's signature never counts. Raises Absent, for all ranks or for none.
+
+    All steps of one script share the roll call, so ranks whose commands differ learn that without a time-out.
     """
-    key = f"/reitos/starts/{_digest(program)}"
+    key = f"/reitos/starts/{_digest(program.partition('-')[0])}"
+    signature = _digest(program).encode()
     waited = PeerTime(siblings_and_children())
     last = store.swap(key, b"", _encode({"number": -1, "state": FAILED, "absent": 0}))
     signed = None  # the number of the roll call
-    unsigned = 1  # the ranks below this one have signed it
+    known = [signature]  # the signatures of the first ranks; only rank 0 compares them
     if job.rank == 0:
         signed = json.loads(last)["number"] + 1
         while json.loads(last)["number"] < signed:  # a late rank may close the last one meanwhile
@@ -85,16 +100,17 @@ def count_restarts(store: Store, job: Job, program: str, seconds: float) -> int:
             if is_late:
                 raise Absent(0)
             if call["state"] == OPEN and job.rank != 0:
-                store.swap(f"{signatures}/{job.rank}", b"", b"signed")
+                store.swap(f"{signatures}/{job.rank}", b"", signature)
                 signed = call["number"]
         elif call["state"] == FULL:
             return int(call["number"])
         elif call["state"] == FAILED:
-            raise Absent(call["absent"])
+            raise Absent(call["absent"], call.get("differs", False))
         elif job.rank == 0 or is_late:
-            unsigned = _first_unsigned(store, signatures, unsigned, job.size)
+            _read_signatures(store, signatures, known, job.size)
+            unsigned = len(known)
             if job.rank == 0 and unsigned == job.size:
-                call["state"] = FULL
+                call.update(_close_full_call(known))
             elif is_late:
                 call.update(state=FAILED, absent=unsigned if unsigned < job.size else 0)
         if _encode(call) == last:
