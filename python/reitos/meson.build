@@ -33,6 +33,7 @@ extension_files = files(
   '../reitos_state/call_entries.c', '../reitos_state/call_recorder.c',
   '../reitos_state/arrow_read.c', '../reitos_state/arrow_write.c',
   '../reitos_state/enc_span.c', '../reitos_state/enc_temporaries.c', '../reitos_state/span.c',
+  '../reitos_state/enc_tensor.c', '../reitos_state/tensor_reader.c',
   '../reitos_state/buffers.c', '../reitos_state/dec.c', '../reitos_state/dec_array.c',
   '../reitos_state/dec_buffer.c', '../reitos_state/dec_info.c', '../reitos_state/dec_obj.c',
   '../reitos_state/effects.c', '../reitos_state/enc.c', '../reitos_state/enc_array.c',

@@ -2,6 +2,7 @@
 #include "device_buffer.h"
 #include "instance_dict.h"
 #include "np.h"
+#include "tensor_reader.h"
 #include "watchdog.h"
 
 #include <malloc.h>
@@ -981,6 +982,7 @@ void enc_clear(struct enc *e)
     PyMem_RawFree(e->buffers);
     places_free(&e->shown);
     places_free(&e->temporaries);
+    tensor_reader_free(e->tensor_reader);
     PyMem_RawFree(e->undo);
     Py_XDECREF(e->keep);
     Py_XDECREF(e->libs);

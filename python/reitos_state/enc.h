@@ -101,6 +101,7 @@ struct enc {
     struct memo memo, types; /* types: index holds the strategy (enc_obj.c) */
     struct seg *segs, *cur;
     struct name *names;
+    struct tensor_reader *tensor_reader; /* NULL until a tensor is met */
     struct frame *frames;
     struct region *buffers;
     struct places shown; /* memory whose owner is none that we know, and the first array of it */
@@ -218,11 +219,21 @@ int enc_reserve_memory(struct enc *e, PyObject *v);
 
 /* enc_span.c */
 int enc_span(struct enc *e, PyObject *v);
+PyObject *enc_byte_dtype(void); /* NumPy's, borrowed; NULL with an exception */
+/* Starts the ARRAY or VIEW record of `len` writable bytes. */
+int enc_byte_vector(struct out *o, uint8_t op, uint8_t flags, size_t len);
 /* The memory of v overlaps a place in `shown` and cannot be its view. 1: this pass will be
  * repeated, so anything may be written for v; 0: this is the repetition. */
 int enc_note_overlap(struct enc *e, PyObject *v, const char *p, size_t len);
 int enc_merge_overlaps(struct enc *e); /* after a pass; 1: it must be repeated */
 int enc_reserve_unions(struct enc *e); /* before a pass */
+
+/* enc_tensor.c: returns 1 if it has written the torch.Tensor v, and 0 if v's handler has to.
+ * `access` is the result of simple_tensors.find_access(). */
+int enc_simple_tensor(struct enc *e, PyObject *v, PyObject *access);
+/* Returns the object to write as the base of a view of a place in `shown`. It is borrowed, or NULL
+ * with an exception. */
+PyObject *enc_array_of(struct enc *e, struct place *place);
 
 /* enc_temporaries.c */
 /* Notes the large buffers that only this result of a reducer refers to. Once they are written,

@@ -136,7 +136,7 @@ static int put_view(struct enc *e, PyObject *v, PyObject *base, int64_t offset)
  * for it. 0: `v` is that array; 1: done. */
 static int enc_shown(struct enc *e, PyObject *v, const struct extent *x)
 {
-    const struct place *r = places_find(&e->shown, x->low, x->len);
+    struct place *r = places_find(&e->shown, x->low, x->len);
     if (!r) {
         if (x->len)
             places_add(&e->shown, x->low, x->len, v);
@@ -150,7 +150,10 @@ static int enc_shown(struct enc *e, PyObject *v, const struct extent *x)
             enc_unsaveable("array that overlaps another in memory of an unknown owner");
         return noted > 0 && out_byte(&e->cur->out, SOP_NONE) == 0 ? 1 : -1;
     }
-    return put_view(e, v, r->array, ((struct np_array *)v)->data - r->p) < 0 ? -1 : 1;
+    PyObject *base = enc_array_of(e, r);
+    if (!base)
+        return -1;
+    return put_view(e, v, base, ((struct np_array *)v)->data - r->p) < 0 ? -1 : 1;
 }
 
 static int enc_first(struct enc *e, PyObject *v, const struct extent *x)

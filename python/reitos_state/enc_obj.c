@@ -479,6 +479,17 @@ static int enc_number(struct enc *e, PyObject *v, PyObject *s)
     return rc;
 }
 
+/* Only the strategy of torch.Tensor has a third item. */
+static int enc_handled(struct enc *e, PyObject *v, PyObject *s)
+{
+    if (PyTuple_GET_SIZE(s) > 2) {
+        int written = enc_simple_tensor(e, v, PyTuple_GET_ITEM(s, 2));
+        if (written)
+            return written < 0 ? -1 : 0;
+    }
+    return enc_by(e, v, ask(e, v, PyTuple_GET_ITEM(s, 1), NULL));
+}
+
 static int dispatch(struct enc *e, PyObject *v)
 {
     if (np_ready() && np_is_exact(v))
@@ -494,7 +505,7 @@ static int dispatch(struct enc *e, PyObject *v)
     case BY_REDUCE:
         return enc_reduce(e, v);
     case BY_HANDLER:
-        return enc_by(e, v, ask(e, v, PyTuple_GET_ITEM(s, 1), NULL));
+        return enc_handled(e, v, s);
     case BY_NUMBER:
         return enc_number(e, v, s);
     default:

@@ -77,8 +77,7 @@ int enc_reserve_unions(struct enc *e)
 
 /* ---- records: arrays where NumPy is loaded, since those are restored without a copy ---- */
 
-/* Borrowed; NULL with an exception. */
-static PyObject *byte_dtype(void)
+PyObject *enc_byte_dtype(void)
 {
     static PyObject *dtype;
     if (!dtype)
@@ -86,7 +85,7 @@ static PyObject *byte_dtype(void)
     return dtype;
 }
 
-static int put_vector(struct out *o, uint8_t op, uint8_t flags, size_t len)
+int enc_byte_vector(struct out *o, uint8_t op, uint8_t flags, size_t len)
 {
     const uint8_t head[] = {op, flags | STATE_ARR_WRITEABLE, 1};
     const int64_t length_and_stride[] = {(int64_t)len, 1};
@@ -104,7 +103,7 @@ static int put_content(struct enc *e, PyObject *v, bool as_array)
     uint32_t buffer;
     int rc;
     if (as_array)
-        rc = put_vector(o, SOP_ARRAY, large ? STATE_ARR_BUFFER : 0, s->len);
+        rc = enc_byte_vector(o, SOP_ARRAY, large ? STATE_ARR_BUFFER : 0, s->len);
     else
         rc = out_byte(o, large ? SOP_BIGBYTEARRAY : SOP_BYTEARRAY);
     if (rc < 0 || enc_memo(e, v, true, NULL) < 0)
@@ -116,25 +115,26 @@ static int put_content(struct enc *e, PyObject *v, bool as_array)
     } else if (out_number(o, s->len) < 0 || out_bytes(o, s->p, s->len) < 0) {
         return -1;
     }
-    return as_array ? enc_value(e, byte_dtype()) : 0;
+    return as_array ? enc_value(e, enc_byte_dtype()) : 0;
 }
 
-static int put_part(struct enc *e, PyObject *v, const struct place *whole, bool as_array)
+static int put_part(struct enc *e, PyObject *v, struct place *whole, bool as_array)
 {
     static const char tag[] = "memoryview";
     const struct span *s = (struct span *)v;
     Py_ssize_t offset = s->p - whole->p, len = (Py_ssize_t)s->len;
     struct out *o = &e->cur->out;
-    PyObject *children;
+    PyObject *children, *base = enc_array_of(e, whole);
+    if (!base)
+        return -1;
     if (as_array) {
-        if (put_vector(o, SOP_VIEW, 0, s->len) < 0 || out_number(o, state_zigzag(offset)) < 0)
+        if (enc_byte_vector(o, SOP_VIEW, 0, s->len) < 0 || out_number(o, state_zigzag(offset)) < 0)
             return -1;
-        children = PyTuple_Pack(2, whole->array, byte_dtype());
+        children = PyTuple_Pack(2, base, enc_byte_dtype());
     } else {
         if (out_op(o, SOP_MAKE, strlen(tag)) < 0 || out_bytes(o, tag, strlen(tag)) < 0)
             return -1;
-        children =
-            Py_BuildValue("((Onns(n)O)O)", whole->array, offset, len, "B", len, Py_False, Py_None);
+        children = Py_BuildValue("((Onns(n)O)O)", base, offset, len, "B", len, Py_False, Py_None);
     }
     bool failed = !children || enc_memo(e, v, true, NULL) < 0 || enc_keep(e, children) < 0 ||
                   enc_push(e, FRAME_HIDDEN, children, 2) < 0;
@@ -146,9 +146,9 @@ int enc_span(struct enc *e, PyObject *v)
 {
     const struct span *s = (struct span *)v;
     bool as_array = np_ready();
-    if (enc_keep(e, v) < 0 || (as_array && !byte_dtype()))
+    if (enc_keep(e, v) < 0 || (as_array && !enc_byte_dtype()))
         return -1;
-    const struct place *r = places_find(&e->shown, s->p, s->len);
+    struct place *r = places_find(&e->shown, s->p, s->len);
     if (!r && e->omit_columns)
         return out_byte(&e->cur->out, SOP_NONE);
     if (!r && s->len > 0)

@@ -5,10 +5,10 @@
 
 #define MEMO_MIN 1024u
 
-static uint32_t place(const struct memo *m, const void *key)
+static uint32_t hash_of(const void *key)
 {
     uint64_t h = (uint64_t)(uintptr_t)key * 0x9E3779B97F4A7C15ull;
-    return (uint32_t)(h >> 32) & m->mask;
+    return (uint32_t)(h >> 32);
 }
 
 int memo_init(struct memo *m)
@@ -30,18 +30,23 @@ void memo_free(struct memo *m)
 
 struct memo_entry *memo_find(const struct memo *m, const void *key)
 {
-    for (uint32_t i = place(m, key); m->table[i]; i = (i + 1) & m->mask)
-        if (m->entries[m->table[i] - 1].key == key)
-            return &m->entries[m->table[i] - 1];
+    uint32_t hash = hash_of(key);
+    for (uint32_t i = hash & m->mask; m->table[i]; i = (i + 1) & m->mask) {
+        if ((m->table[i] ^ hash) & ~m->mask)
+            continue; /* which saves a cache miss on another key's entry */
+        struct memo_entry *entry = &m->entries[(m->table[i] & m->mask) - 1];
+        if (entry->key == key)
+            return entry;
+    }
     return NULL;
 }
 
 static void insert(struct memo *m, uint32_t entry)
 {
-    uint32_t i = place(m, m->entries[entry].key);
+    uint32_t hash = hash_of(m->entries[entry].key), i = hash & m->mask;
     while (m->table[i])
         i = (i + 1) & m->mask;
-    m->table[i] = entry + 1;
+    m->table[i] = (hash & ~m->mask) | (entry + 1);
 }
 
 static int grow(struct memo *m)
@@ -80,8 +85,8 @@ struct memo_entry *memo_add(struct memo *m, const void *key)
 void memo_pop_to(struct memo *m, uint32_t n)
 {
     while (m->n > n) {
-        uint32_t entry = m->n--, i = place(m, m->entries[entry - 1].key);
-        while (m->table[i] != entry)
+        uint32_t entry = m->n--, i = hash_of(m->entries[entry - 1].key) & m->mask;
+        while ((m->table[i] & m->mask) != entry)
             i = (i + 1) & m->mask;
         m->table[i] = 0;
     }

@@ -31,7 +31,7 @@ struct memo_entry {
 
 struct memo {
     struct memo_entry *entries;
-    uint32_t *table; /* entry + 1, 0 empty */
+    uint32_t *table; /* 0: empty; else entry + 1 within `mask`, and the key's hash above it */
     uint32_t n, cap, mask;
 };
 

@@ -1,46 +1,94 @@
+/* The places form a splay tree, because a collection's items mostly lie near each other in memory.
+ * Finding or adding one next to the last then takes constant time. */
 #include "places.h"
-
-#include <search.h>
 
 #include "base/alloc.h"
 
-/* Those that overlap count as equal: the tree has none that do. */
-static int compare(const void *x, const void *y)
+#define BLOCK 256 /* places in one allocation */
+
+enum side { BELOW, ABOVE, OVERLAPPING };
+
+static enum side side_of(const struct place *place, const char *p, size_t len)
 {
-    const struct place *a = x, *b = y;
-    return a->p + a->len <= b->p ? -1 : a->p >= b->p + b->len;
+    if (p + len <= place->p)
+        return BELOW;
+    return p >= place->p + place->len ? ABOVE : OVERLAPPING;
 }
 
-struct place *places_find(const struct places *t, const char *p, size_t len)
+/* Returns the tree's new root: a place that overlaps the bytes, or else one of their neighbours.
+ * This is Sleator and Tarjan's top-down splay. */
+static struct place *splay(struct place *root, const char *p, size_t len)
 {
-    struct place key = {p, len, NULL};
-    struct place *const *found = len ? tfind(&key, &t->tree, compare) : NULL;
-    return found ? *found : NULL;
+    struct place *passed[2] = {NULL, NULL}; /* the trees of the places on each side of the bytes */
+    struct place **nearest[2] = {&passed[BELOW], &passed[ABOVE]};
+    enum side side;
+    while ((side = side_of(root, p, len)) != OVERLAPPING && root->child[side]) {
+        struct place *next = root->child[side];
+        if (side_of(next, p, len) == side && next->child[side]) {
+            root->child[side] = next->child[!side];
+            next->child[!side] = root;
+            root = next;
+        }
+        *nearest[!side] = root;
+        nearest[!side] = &root->child[side];
+        root = root->child[side];
+    }
+    for (int i = BELOW; i <= ABOVE; i++) {
+        *nearest[i] = root->child[i];
+        root->child[i] = passed[i];
+    }
+    return root;
 }
 
-void places_add(struct places *t, const char *p, size_t len, PyObject *array)
+struct place *places_find(struct places *t, const char *p, size_t len)
+{
+    if (!len || !t->root)
+        return NULL;
+    t->root = splay(t->root, p, len);
+    return side_of(t->root, p, len) == OVERLAPPING ? t->root : NULL;
+}
+
+struct place *places_add(struct places *t, const char *p, size_t len, PyObject *array)
 {
     if (t->n == t->cap) {
         t->cap = 2 * t->cap + 16;
         t->list = xrealloc(t->list, t->cap * sizeof *t->list);
     }
-    struct place *r = t->list[t->n++] = xmalloc(sizeof *r);
-    *r = (struct place){p, len, array};
-    if (!tsearch(r, &t->tree, compare))
-        abort(); /* as xmalloc does */
+    struct place *r = t->n % BLOCK ? t->list[t->n - 1] + 1 : xmalloc(BLOCK * sizeof *r);
+    t->list[t->n++] = r;
+    *r = (struct place){.p = p, .len = len, .array = array};
+    if (t->root) {
+        struct place *neighbour = splay(t->root, p, len);
+        enum side side = side_of(neighbour, p, len);
+        assert(side != OVERLAPPING);
+        r->child[side] = neighbour->child[side];
+        r->child[!side] = neighbour;
+        neighbour->child[side] = NULL;
+    }
+    t->root = r;
+    return r;
 }
 
 void places_pop_to(struct places *t, size_t n)
 {
     while (t->n > n) {
         struct place *r = t->list[--t->n];
-        tdelete(r, &t->tree, compare);
-        free(r);
+        t->root = splay(t->root, r->p, r->len);
+        assert(t->root == r);
+        if (r->child[BELOW]) {
+            t->root = splay(r->child[BELOW], r->p, r->len);
+            t->root->child[ABOVE] = r->child[ABOVE];
+        } else {
+            t->root = r->child[ABOVE];
+        }
+        if (t->n % BLOCK == 0)
+            free(r);
     }
 }
 
 void places_free(struct places *t)
 {
-    places_pop_to(t, 0);
+    for (size_t i = 0; i < t->n; i += BLOCK)
+        free(t->list[i]);
     free(t->list);
 }

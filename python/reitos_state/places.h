@@ -14,17 +14,20 @@ struct place {
     const char *p;
     size_t len; /* > 0 */
     PyObject *array;
+    PyObject *storage;      /* NULL unless enc_tensor.c has added it; see enc_array_of() */
+    struct place *child[2]; /* at lower and at higher addresses */
 };
 
 struct places { /* all zero: none */
     struct place **list;
     size_t n, cap;
-    void *tree;
+    struct place *root;
 };
 
 /* One that overlaps these bytes; NULL: none does. */
-struct place *places_find(const struct places *t, const char *p, size_t len);
-void places_add(struct places *t, const char *p, size_t len, PyObject *array);
+struct place *places_find(struct places *t, const char *p, size_t len);
+/* The bytes must overlap no place. */
+struct place *places_add(struct places *t, const char *p, size_t len, PyObject *array);
 void places_pop_to(struct places *t, size_t n);
 void places_free(struct places *t);
 

@@ -2,23 +2,33 @@
 
 static PyTypeObject *span_type;
 
+PyObject *span_of(const char *p, size_t len, PyObject *owner)
+{
+    struct span *s = (struct span *)span_type->tp_alloc(span_type, 0);
+    if (!s)
+        return NULL;
+    s->p = p;
+    s->len = len;
+    s->owner = Py_NewRef(owner);
+    s->foreign = true;
+    return (PyObject *)s;
+}
+
 static PyObject *span_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
 {
     unsigned long long address;
     Py_ssize_t len;
     PyObject *owner;
     int foreign, temporary = 0;
+    (void)type; /* it has no subclasses */
     (void)keywords;
     if (!PyArg_ParseTuple(args, "KnOp|p:Span", &address, &len, &owner, &foreign, &temporary))
         return NULL;
     if (len < 0 || (len > 0 && address == 0))
         return PyErr_Format(PyExc_ValueError, "a column has an invalid buffer");
-    struct span *s = (struct span *)type->tp_alloc(type, 0);
+    struct span *s = (struct span *)span_of((const char *)(uintptr_t)address, (size_t)len, owner);
     if (!s)
         return NULL;
-    s->p = (const char *)(uintptr_t)address;
-    s->len = (size_t)len;
-    s->owner = Py_NewRef(owner);
     s->foreign = foreign || temporary;
     s->temporary = temporary;
     return (PyObject *)s;

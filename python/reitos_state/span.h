@@ -26,6 +26,8 @@ struct span {
 /* Adds Span(address, length, owner, foreign, temporary=False) to the module. -1 with an exception.
  */
 int span_register(PyObject *module);
+/* Returns a new foreign span, or NULL with an exception. */
+PyObject *span_of(const char *p, size_t len, PyObject *owner);
 bool span_check(PyObject *v);
 
 #endif

@@ -82,6 +82,48 @@ def test_torch_is_not_loaded_for_others():
     assert done.stdout.strip() == "False"
 
 
+# ---- data sets of small tensors ----
+
+
+def test_simple_tensors_are_written_as_by_their_handlers(run):
+    run("import tensor_changes; tensor_changes.check_records()")
+
+
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 15), marks=pytest.mark.extended)], ids=str)
+def test_every_change_of_a_simple_tensor_is_saved(run, seeds):
+    run(f"import tensor_changes\nfor seed in {seeds}: tensor_changes.check_changes(seed)")
+
+
+def test_unusual_tensors_among_simple_ones(run):
+    assert run("""
+        import numpy as np
+        one = torch.ones(2)
+        mapped = torch.from_numpy(np.memmap("mapped", "f4", "w+", shape=2))
+        rows = [one, one.pin_memory(), one.cuda(), one.to("meta"), one.to_sparse(), one.clone()]
+        result = list(save(rows=rows, mapped=[one.clone(), rows[-1].numpy(), mapped], alias=rows[-1].numpy()))
+    """) == ["mapped"]
+    run("""
+        load()
+        one, pinned, on_gpu, meta, sparse, last = ns["rows"]
+        assert pinned.is_pinned() and on_gpu.is_cuda and meta.is_meta and sparse.is_sparse
+        ns["alias"][0] = 5
+        assert last.tolist() == [5, 1] and not last.is_pinned()
+    """)
+
+
+def test_function_mode_does_not_see_simple_tensors_being_saved(run):
+    assert run("""
+        class Log(torch.overrides.TorchFunctionMode):
+            def __torch_function__(self, function, types, args=(), kwargs=None):
+                result.append(function.__name__)
+                return function(*args, **kwargs or {})
+        result, rows = [], [torch.ones(2) for _ in range(3)]
+        with Log(), tempfile.TemporaryFile() as image:
+            Changes(ns).save({"rows": rows}, {}, image.fileno())
+            rows[0].sum()
+    """) == ["sum"]
+
+
 # ---- autograd ----
 
 

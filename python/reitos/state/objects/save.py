@@ -311,6 +311,9 @@ class Handlers:
 
     def by_rule(self, tp, rule):
         """The strategy that an adapter's rule for a base of `tp` gives; None if it does not apply."""
+        if rule.kind == "handler" and class_name(tp) == ("torch", "Tensor"):
+            from reitos.state.pytorch import simple_tensors
+            return BY_HANDLER, functools.partial(rule.apply, self), simple_tensors.find_access(self.torch)
         if rule.kind == "handler":
             return BY_HANDLER, functools.partial(rule.apply, self)
         if rule.kind == "refusal":

@@ -22,6 +22,7 @@ state_files = files(
   'recurrent_dropout.py',
   'replicas.py',
   'shards.py',
+  'simple_tensors.py',
   'stream_pool.py',
   'tensor_bytes.py',
   'tensors.py',

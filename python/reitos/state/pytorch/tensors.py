@@ -4,7 +4,8 @@ A tensor is a window onto a storage, and storages share memory with NumPy arrays
 an array of bytes, once, and large ones are watched, compared and mapped as other arrays are. What is on a
 device is read through device_memory.py.
 
-A tensor with an autograd graph is saved by value (autograd.py).
+A tensor with an autograd graph is saved by value (autograd.py). The encoder writes the same records by itself
+for most tensors of a data set (simple_tensors.py), so a new property must be added in both places.
 """
 
 import contextlib
