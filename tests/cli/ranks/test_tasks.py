@@ -37,6 +37,8 @@ import os, sys, time
 
 def stop():
     from reitos.autosave import service
+    open(f".cache/ready{task}", "w").close()  # the first signal stops both, so the other must be here too
+    list(iter(lambda: time.sleep(0.01) or os.path.exists(f".cache/ready{1 - task}"), True))
     os.system(f"kill {os.getpid()}")
     list(iter(lambda: time.sleep(0.01) or service._active.schedule.urgent, True))
 
