@@ -118,7 +118,7 @@ def measure_tool(tool, args):
         result = json.loads(nb.run(loop, timeout=TIMEOUT_S).text.splitlines()[-1])
         if is_ours:
             nb.calm()
-            assert tool == IN_MEMORY or nb.log()["head"] > args.saves + 2, "the loop was not saved at every step"
+            assert tool == IN_MEMORY or nb.log()["head"] > args.saves + 2, "a step was not saved"
             nb.kill(pid)
             assert int(nb.run("print(checksum())", timeout=TIMEOUT_S).text) == result["checksum"]
         return result
