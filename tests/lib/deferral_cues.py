@@ -15,7 +15,7 @@ import time
 
 from reitos.autosave import service
 from reitos.kernel import kernel
-from reitos.state.daemon import sender, streaming
+from reitos.state.daemon import save_queue, sender, streaming
 
 STORE_S = 120
 COPY_S = 0.003  # roughly, for the tests' arrays
@@ -107,6 +107,7 @@ def kill_program():
 
 
 def kill_store():
+    save_queue.HANDOVER_S = 1  # an exit would wait a minute for another process to take the store
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe:
         probe.connect(kernel.keeper.link.path)
         pid = struct.unpack("3i", probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
