@@ -36,6 +36,20 @@ class Module(lightning.LightningModule):
         self.trainer.should_stop = aside_cues.is_set('enough')
 trainer = lightning.Trainer(accelerator='cpu', max_epochs=1, logger=False, enable_checkpointing=False,
                             callbacks=[lightning.pytorch.callbacks.RichProgressBar()])"""
+LARGE_COUNTER = """import numpy as np
+from reitos.state.daemon import sender
+class LargeCounter:
+    value = 0
+    def step(self):
+        assert (weights[::1000] == self.value).all()
+        weights[:] += 1
+        if sender.is_parked():
+            aside_cues.signal('deferred')
+        self.value = on_gpu.step()
+        return self.value
+on_gpu = counter
+weights = np.zeros(9 << 20)
+counter = LargeCounter()"""
 WARNS = "import warnings\ndef warn(): warnings.warn('once')"
 UNLOADABLE = "other = aside_cues.Fragile()"
 
@@ -76,6 +90,16 @@ def test_a_cell_goes_on_as_if_undisturbed(gpu_lab, tmp_path, options):
     check = "print(other['same'] is counter, queued == counter.value, 'finally' in In[4], In[5][:6])"
     assert trainer.text(check) == "True True True queued"
     aside.wait_until_released()
+
+
+@extended
+def test_a_cell_steps_aside_while_its_savepoint_is_in_memory(gpu_lab, tmp_path):
+    aside = AsideLab(gpu_lab, tmp_path, write_budget="1G")
+    aside.train(LARGE_COUNTER, rehearses=True)
+    for _ in range(2):
+        aside.wait_again_for("deferred")
+        aside.preempt()
+    assert codes_of(aside.finish()) == ["cell-stepped-aside"]
 
 
 def test_an_interrupt_waits_for_the_trained_variables(aside):
