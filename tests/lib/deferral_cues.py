@@ -27,7 +27,7 @@ def step(number):
         plan = json.load(file)
     os.write(1, b"step %d\n" % number)
     names = plan.get(f"{number}/{os.environ.get('RANK')}", plan.get(str(number), []))
-    list(map(lambda name: globals()[name](), names))  # a loop would offer a boundary
+    list(map(lambda name: globals()[name](), names))  # noqa: C417 - a loop would offer a boundary
 
 
 def _wait(condition):
