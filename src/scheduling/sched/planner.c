@@ -402,19 +402,24 @@ static void give_way(struct sched *s, int64_t now, struct cell *c)
     engine_tell(s, SCHED_REFUSED, SCHED_WARM, c->number);
 }
 
-/* Whether only cells that wait to grow too, and cannot be paused, would free enough. */
+/* Returns whether the cells on c's device that wait to grow and cannot be paused, of which c is
+ * one, hold so much that none of them can grow. One that can will run on, and release its share. */
 static bool is_deadlocked(const struct sched *s, const struct cell *c)
 {
     struct node *n = node_at(s, c->node);
-    uint32_t stuck = 0;
+    uint32_t held = c->need.share;
+    uint32_t least_growth = c->wanted_share - c->need.share;
     list_foreach(it, &n->cells)
     {
         const struct cell *other = container_of(it, struct cell, on_node);
-        if (other != c && other->devices & c->devices && is_growing(other) &&
-            !turns_can_pause(s, other))
-            stuck += other->need.share;
+        if (other == c || !(other->devices & c->devices))
+            continue;
+        if (!is_growing(other) || turns_can_pause(s, other))
+            continue;
+        held += other->need.share;
+        least_growth = MIN(least_growth, other->wanted_share - other->need.share);
     }
-    return stuck + c->wanted_share > SCHED_WHOLE;
+    return held + least_growth > SCHED_WHOLE;
 }
 
 static bool has_residents(const struct sched *s)

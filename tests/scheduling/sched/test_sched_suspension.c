@@ -34,7 +34,7 @@ struct actor {
     enum phase phase;
     uint32_t kernel, cell;
     int64_t next, asked, since, worked, longest_wait;
-    int suspensions, pauses, finished;
+    int suspensions, pauses, finished, resizes, refusals;
 };
 
 static struct {
@@ -48,6 +48,8 @@ static void on_action(void *arg, const struct sched_action *action)
 {
     (void)arg;
     struct actor *a = &lab.actors[action->kernel];
+    a->resizes += action->act == SCHED_RESIZED;
+    a->refusals += action->act == SCHED_REFUSED;
     if (action->act == SCHED_START || action->act == SCHED_RESUME) {
         assert_int_equal(a->phase, WAITING);
         a->longest_wait = MAX(a->longest_wait, lab.now - a->asked);
@@ -225,6 +227,21 @@ static void test_a_slow_batch_of_short_cells_is_paid_for_in_full(void **state)
         add((struct actor){.need = GPU(900), .length = 5 * S, .think = 120 * S, .next = 600 * S});
     run_until(10 * HOUR);
     assert_in_range(time_lost(training), HOUR * 8 / 10, HOUR);
+}
+
+static void test_growth_is_refused_only_if_no_cell_can_grow(void **state)
+{
+    (void)state;
+    open_lab(settings("interactive"), 1);
+    struct actor *training = add((struct actor){.need = GPU(350)});
+    struct actor *student = add((struct actor){.need = GPU(50)});
+    run_until(S);
+    sched_resize(lab.sched, lab.now, student->cell, 820);
+    sched_resize(lab.sched, lab.now, training->cell, 660);
+    assert_int_equal(training->resizes, 1);
+    assert_int_equal(student->refusals, 0);
+    sched_resize(lab.sched, lab.now, training->cell, 990);
+    assert_int_equal(student->refusals + training->refusals, 1);
 }
 
 static void test_later_cells_wait_only_for_the_copy_while_credit_lasts(void **state)
@@ -435,6 +452,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_the_first_hand_over_is_advanced_and_then_paid_for),
         cmocka_unit_test(test_a_slow_batch_of_short_cells_is_paid_for_in_full),
+        cmocka_unit_test(test_growth_is_refused_only_if_no_cell_can_grow),
         cmocka_unit_test(test_later_cells_wait_only_for_the_copy_while_credit_lasts),
         cmocka_unit_test(test_the_setting_bounds_the_loss),
         cmocka_unit_test(test_the_method_follows_cost_and_setting),
