@@ -117,6 +117,7 @@ enum method turns_method(const struct sched *s, int64_t now, const struct cell *
 int64_t turns_cost(const struct sched *s, const struct cell *c, enum method method);
 /* Charges a hand-over to a run that has had `served` microseconds of service. */
 void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, int64_t loss_us);
+int64_t turns_credit_limit(const struct sched *s); /* the most that a run can have earned */
 bool turns_apply(const struct sched *s, const struct cell *c); /* whether its turn ever ends */
 int64_t turns_length(const struct sched *s, int64_t now, const struct cell *c); /* a whole turn */
 /* Returns from when the running cell can be preempted, if a policy asks for that. */
@@ -126,11 +127,13 @@ int64_t turns_yields_at(const struct sched *s, int64_t now, const struct cell *r
                         const struct cell *c);
 
 /* suspension.c */
-/* A restart overlaps the wait for other cells, so a run is charged for all of its absence, up to
- * this many times its offer or up to one quantum. Any more was the turn of another long cell. */
+/* A run is charged for all of its absence, unless it has waited for the turn of another long cell.
+ * That hand-over is taken as this many times its offer, or as one quantum. */
 #define SUSPENSION_CHARGE_FACTOR 2
 /* Pauses or suspends the running cell, as turns_method() says. */
 void suspension_preempt(struct sched *s, int64_t now, struct cell *c, bool needs_memory);
+/* Notes that `c` stops running, so that absent runs do not pay for the turn of a long cell. */
+void suspension_note_turn(struct sched *s, int64_t now, const struct cell *c);
 void suspension_attach(struct sched *s, struct cell *c); /* a new cell inherits an absent run */
 void suspension_detach(struct sched *s, int64_t now, const struct cell *c); /* before it ends */
 /* Ends the absence and charges it, if the cell runs and its kernel has made an offer. */

@@ -26,6 +26,9 @@ struct sched_absence {
     int64_t began;      /* when it was told to suspend */
     int64_t productive; /* its service until then */
     int64_t expires_at; /* the service at which it no longer counts as restoring */
+    /* the turns of long cells that ended while it waited: their devices, and the last end */
+    uint64_t turn_devices;
+    int64_t turn_ended_at;
     /* what it had */
     uint32_t node, share;
     uint64_t devices;

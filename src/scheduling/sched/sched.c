@@ -195,6 +195,7 @@ void engine_pause(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
     engine_expect(s, c);
+    suspension_note_turn(s, now, c);
     list_remove(&c->growing);
     c->preempted_at = now;
     s->used -= thousandths(&c->need) - c->idle;

@@ -36,6 +36,11 @@ void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, 
     run->paid_at = spent + time_to_earn(s, loss_us);
 }
 
+int64_t turns_credit_limit(const struct sched *s)
+{
+    return CREDIT_WINDOW_US * loss_percent(s) / 100;
+}
+
 static int64_t out_of_debt_at(const struct sched *s, int64_t now, const struct cell *c)
 {
     if (loss_percent(s) >= 100)

@@ -216,6 +216,17 @@ static void test_the_first_hand_over_is_advanced_and_then_paid_for(void **state)
     assert_int_equal(second->longest_wait, expected - 20 * S);
 }
 
+static void test_a_slow_batch_of_short_cells_is_paid_for_in_full(void **state)
+{
+    (void)state;
+    open_lab(settings("interactive"), 1);
+    struct actor *training = add_training();
+    for (int i = 0; i < 20; i++)
+        add((struct actor){.need = GPU(900), .length = 5 * S, .think = 120 * S, .next = 600 * S});
+    run_until(10 * HOUR);
+    assert_in_range(time_lost(training), HOUR * 8 / 10, HOUR);
+}
+
 static void test_later_cells_wait_only_for_the_copy_while_credit_lasts(void **state)
 {
     (void)state;
@@ -423,6 +434,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_the_first_hand_over_is_advanced_and_then_paid_for),
+        cmocka_unit_test(test_a_slow_batch_of_short_cells_is_paid_for_in_full),
         cmocka_unit_test(test_later_cells_wait_only_for_the_copy_while_credit_lasts),
         cmocka_unit_test(test_the_setting_bounds_the_loss),
         cmocka_unit_test(test_the_method_follows_cost_and_setting),
