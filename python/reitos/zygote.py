@@ -83,6 +83,7 @@ def main():
     elif mode == ["--early-kernel"]:
         load_launch("spawned").spawned.make_early_kernel(args).start()
     elif mode == ["--trial"]:
+        importlib.import_module("gc").disable()  # imports create little garbage; scratch.py enables it again
         launch = load_launch("package", "spawned")
         launch.package.State.load_package()
         scratch = importlib.import_module("reitos.state.idling.scratch")

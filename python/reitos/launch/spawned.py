@@ -50,7 +50,13 @@ def make_early_kernel(args: list[str]) -> Any:
 
 
 def make_trial_kernel(args: list[str]) -> Any:
+    """Returns a kernel that serves no requests. It lacks the debugger, whose import is costly."""
     look_launched([], args)
-    app = make_app(args, sys)
+    modules: dict[str, Any] = sys.modules
+    modules["debugpy"] = None
+    try:
+        app = make_app(args, sys)
+    finally:
+        del modules["debugpy"]
     expose_shell(app.shell)
     return app

@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/log.h"
 #include "base/messages.h"
 #include "lease/residency.h"
 #include "shim/kernel_own.h"
@@ -89,6 +90,7 @@ static void evict_kernel(void *arg)
     if (execq_running(k->queue) && !k->loan.blocked)
         gpu_tenant_refuse(&k->gpu, "the kernel cannot be restarted until its cell finishes");
     if (!kernel_lease_yields(k) || !kernel_renews(k)) {
+        log_info("a kernel is asked to leave its GPU", "kernel", k->id, NULL);
         kernel_lease_yield(k);
         kernel_renew(k);
     }

@@ -209,12 +209,23 @@ class Classroom:
         if watcher:
             watcher.result()
 
+    def logged(self, words, notebook):
+        """Returns the times at which the shim has logged these words about the notebook's kernel."""
+        lines = Path(self.daemon.data, "run/shim.log").read_text().splitlines()
+        return [datetime.fromisoformat(TIMESTAMP.search(line)[0] + "+00:00").timestamp()
+                for line in lines if words in line and notebook.kid in line]
+
     def requests(self):
         """Returns the times at which the shim has asked each training to step aside."""
-        lines = Path(self.daemon.data, "run/shim.log").read_text().splitlines()
-        asked = [line for line in lines if "asked to step aside" in line]
-        return [[datetime.fromisoformat(TIMESTAMP.search(line)[0] + "+00:00").timestamp()
-                 for line in asked if trainer.kid in line] for trainer in self.trainers]
+        return [self.logged("asked to step aside", trainer) for trainer in self.trainers]
+
+    def evictions(self):
+        """Yields how long each idle student has taken to leave a GPU."""
+        for student in self.students:
+            asked = self.logged("asked to leave its GPU", student)
+            for previous, left in itertools.pairwise([0, *self.logged("kernel sleeps", student)]):
+                if requests := [at for at in asked if previous < at < left]:
+                    yield left - requests[-1]
 
 
 def measure_handover(room, asked, last, first):
@@ -224,7 +235,7 @@ def measure_handover(room, asked, last, first):
     served = [mark.time for mark in room.starts if mark.time > old.last and room.stays[mark.pid].gpu == old.gpu]
     queued = room.initialized_at[first.pid]
     return {"exit": old.last - last.time, "handover": min(served, default=math.inf) - asked,
-            "restart": queued - old.last, "release": new.first - queued,
+            "restart": queued - old.last, "queue": new.first - queued,
             "load": first.time - STEP_S - new.first}
 
 
@@ -260,7 +271,8 @@ def summarize_room(room, cells):
 def calibrate(room, handovers):
     """Returns the simulator's costs in seconds. `exit` includes the save."""
     costs = {name: statistics.median(handover[name] for handover in handovers)
-             for name in ("exit", "restart", "release", "load")}
+             for name in ("exit", "restart", "load")}
+    costs["release"] = statistics.median(room.evictions())
     costs["load"] *= 1024 / TRAINING_MIB
     return {**costs, "save": 0, "protect": statistics.mean(room.checked_at.values()) - room.start}
 
@@ -299,18 +311,21 @@ def format_report(result):
     simulated = variants[f"{DEFAULT}, simulated"]
     ratios = [handover["handover"] / handover["exit"] for handover in result["handovers"]]
     seconds = statistics.median(handover["handover"] for handover in result["handovers"])
+    queue = statistics.median(handover["queue"] for handover in result["handovers"])
+    loads = ", ".join(f"{load:.1f}" for load in result["loads"])
     costs = result["costs"]
     return "\n".join([
         *lines, "",
         f"- The median hand-over takes {seconds:.2f} s, and the median save and exit {costs['exit']:.2f} s. "
         f"Their ratio has a median of {statistics.median(ratios):.2f} and a maximum of {max(ratios):.2f}.",
-        f"- A training then takes {costs['restart']:.1f} s to restart, {costs['release']:.1f} s to get its GPU "
-        f"back, and {costs['load'] * TRAINING_MIB / 1024:.1f} s to load.",
+        f"- A training then takes {costs['restart']:.1f} s to restart, {queue:.1f} s to get its GPU "
+        f"back, and {costs['load'] * TRAINING_MIB / 1024:.1f} s to load. "
+        f"An idle student takes {costs['release']:.1f} s to leave.",
         f"- The simulator differs by {simulated['median'] / real['median'] - 1:+.0%} in the median wait, "
         f"{simulated['p95'] / real['p95'] - 1:+.0%} in the p95, and "
         f"{sum(simulated['losses']) / sum(real['losses']) - 1:+.0%} in the loss.", "",
         format_machine(result["machine"], "scripts/bench.sh step_aside"),
-        f"The load average over the last five minutes of the run was {result['load']:.1f}."])
+        f"The five-minute load averages after the variants were {loads}."])
 
 
 def evaluate(rooms, cells):
@@ -322,7 +337,7 @@ def evaluate(rooms, cells):
     for name, savepoints in ((DEFAULT, "auto"), (OFF, "off")):
         seconds = [undisturbed_seconds(steps) for steps in rooms[name].steps]
         variants[f"{name}, simulated"] = simulate(cells, seconds, costs, savepoints)
-    return {"variants": variants, "handovers": handovers, "costs": costs, "load": os.getloadavg()[1]}
+    return {"variants": variants, "handovers": handovers, "costs": costs}
 
 
 def main():
@@ -332,7 +347,7 @@ def main():
     parser.add_argument("--no-docs", action="store_true")
     args = parser.parse_args()
     cells = draw_cells(args.seed)
-    result = {"machine": machine()}
+    result = {"machine": machine(), "loads": []}
     with contextlib.ExitStack() as stack:
         rooms = {DEFAULT: Classroom(stack), OFF: Classroom(stack, lend_savepoints="off")}
         if args.baseline:
@@ -340,6 +355,8 @@ def main():
         for name, room in rooms.items():
             room.prepare()
             room.run(cells, is_watched=name == DEFAULT)
+            result["loads"].append(os.getloadavg()[1])
+            print(f"{name}: {summarize_room(room, cells)}", file=sys.stderr)
         result.update(evaluate(rooms, cells))
     (REPO / "build/bench-step-aside.json").write_text(json.dumps(result, indent=1) + "\n")
     print(format_report(result))

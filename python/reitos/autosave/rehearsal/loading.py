@@ -66,20 +66,10 @@ def _isolate(job: Job) -> bool:
     return True
 
 
-def _start_shell(folder: str, start_kernel: StartKernel) -> Any:
-    """Returns the shell of a kernel that serves no requests. It lacks the debugger, whose import is costly."""
-    modules: dict[str, Any] = sys.modules
-    modules["debugpy"] = None
-    try:
-        return start_kernel(scratch.kernel_arguments(folder)).shell
-    finally:
-        del modules["debugpy"]
-
-
 def _become_host(job: Job, start_kernel: StartKernel) -> tuple[dict[str, Any], Any]:
     """Returns the namespace to load into, and its shell unless the run is a script."""
     if job.script is None:
-        shell = _start_shell(job.folder, start_kernel)
+        shell = start_kernel(scratch.kernel_arguments(job.folder)).shell
         return shell.user_ns, shell
     namespace = vars(sys.modules["__main__"])
     for name in [name for name in namespace if not name.startswith("__")]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import gc
 import json
 import os
 import signal
@@ -76,6 +77,8 @@ def main(job_fd: int, start_kernel: Callable[[list[str]], Any]) -> None:
             native_files.is_trial = True
             Sandbox(job["folder"]).enter()
             app = start_kernel(kernel_arguments(job["folder"]))
+            gc.freeze()
+            gc.enable()
             hide_gpus()
             sys.path[:] = job["path"]
             ambient.begin()
