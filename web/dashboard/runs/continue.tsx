@@ -65,9 +65,20 @@ function ContinueCommand({ run, savepoint, hasTerminals }: SavepointProps): JSX.
   );
 }
 
+/** Explains how to continue a job of several tasks, which only its launcher can start. */
+function RepeatLaunch({ run, savepoint }: SavepointProps): JSX.Element {
+  return (
+    <>
+      <p className="note">This run has several tasks. Submit its job again, or repeat its {run.launcher} command, with:</p>
+      <Code text={joinWords(['reitos', 'run', '--resume', ...fromOption(savepoint)])} />
+    </>
+  );
+}
+
 function Instructions(props: SavepointProps): JSX.Element {
   const { run, savepoint } = props;
   if (!savepoint && !run.unfinished) return <p className="note">Choose a savepoint to go back to.</p>;
+  if (run.launcher) return <RepeatLaunch {...props} />;
   // A notebook that `reitos run` executes can continue from the command line, but cannot go back there.
   if (run.kind === 'script' || (run.invocation && !savepoint)) return <ContinueCommand {...props} />;
   return (

@@ -58,6 +58,8 @@ export interface RunDetails extends Run {
   /** Null for an interactive notebook, or if the command was not recorded. `masked`: a secret was replaced by asterisks. */
   invocation: { masked?: boolean } | null;
   arguments: string[] | null;
+  /** The program, such as srun, that has started one `reitos run` for each task. */
+  launcher: string | null;
   /** The first words of a `reitos` command that uses this server's data. */
   cli: string[];
 }

@@ -121,3 +121,12 @@ test('a shell reads the arguments of the command as they were', async () => {
   }
   assert.deepEqual(browser.errors, []);
 });
+
+test('a job of several tasks is continued through its launcher', async () => {
+  runs[0].launcher = 'srun';
+  await openWith(attempt(CURVES.falling));
+  await run.point('Version 2,').check();
+  await run.form.getByText('repeat its srun command').waitFor();
+  assert.equal(await run.form.locator('code').textContent(), 'reitos run --resume --from 2');
+  assert.equal(await run.arguments.count(), 0);
+});
