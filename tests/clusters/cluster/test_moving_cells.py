@@ -203,7 +203,7 @@ def test_a_drain_says_why_a_cell_cannot_step_aside(start):
 
 @extended
 def test_a_cell_does_not_move_to_another_model_of_gpu(start):
-    run = start(mib=40, target_nvml={"slices:0": 2})
+    run = start(mib=40, target_nvml={"other_model:0": 1})
     run.drain()
     run.wait_for_reason("the same GPU models")
     run.finish(processes=1)

@@ -7,6 +7,7 @@
  *     init 0            what nvmlInit answers
  *     init_hang 0       1: nvmlInit does not return until it is 0 again
  *     init_ms 0         how long it takes
+ *     other_model:0 0   1: GPU 0 has another name
  *     slices:0 0        GPU 0 is split into so many MIG instances
  *     hang:0 0          1: calls about GPU 0's memory do not come back until it is 0 again
  *     code:0 0          what calls about GPU 0's memory answer (15: it is lost)
@@ -191,7 +192,8 @@ int nvmlDeviceGetIndex(struct gpu *g, unsigned *ret)
 
 int nvmlDeviceGetName(struct gpu *g, char *out, unsigned size)
 {
-    snprintf(out, size, g->slice < 0 ? "NVIDIA Double" : "NVIDIA Double MIG 1g.20gb");
+    const char *model = knob("other_model", g->index, 0) > 0 ? "NVIDIA Double II" : "NVIDIA Double";
+    snprintf(out, size, "%s%s", model, g->slice < 0 ? "" : " MIG 1g.20gb");
     return OK;
 }
 
