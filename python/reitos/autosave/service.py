@@ -146,6 +146,7 @@ class Autosaver:
         self._is_in_other_cell = False  # that request's cell has only the command
         self.failure: str | None = None  # why the running cell cannot continue
         self.preview: Preview | None = None  # the plan at which the present request has stopped
+        self._lookup_error: Exception | None = None  # why the present request's command was not replaced
         self._dry_run: tuple[Autosave, Command] | None = None  # what the next cell is to show the plan of
         self._answer = contextlib.ExitStack()  # keeps the user's choice in the environment until the cell ends
         self._transcript: Transcript | None = None  # a script has none
@@ -418,7 +419,7 @@ class Autosaver:
 
     def on_request(self, content: dict[str, Any], metadata: dict[str, Any]) -> None:
         if runs_on(self._loop):
-            self.preview = self._dry_run = None
+            self.preview = self._dry_run = self._lookup_error = None
         self._replace_command(content, metadata)
         if self.observer and not content.get("silent") and runs_on(self._loop):
             self.observer.on_request(content.get("code", ""), self._armed)
@@ -437,7 +438,7 @@ class Autosaver:
             self._notebook.on_client_cells(entries)
         if request.dry_run:
             content["code"] = command.without_source(code)
-        with contextlib.suppress(Refusal, Closed):
+        try:
             found = self.savepoints.choose(request.version, request.inexact)
             if found and found.obstacle:
                 self._recovery.withdraw_notice()  # it would suggest this very command
@@ -458,6 +459,8 @@ class Autosaver:
                 content["code"] = source
                 self.arm(found, dataclasses.replace(request, source=source))
                 self._is_in_other_cell = request.source is None
+        except (Refusal, Closed) as error:
+            self._lookup_error = error
 
     def run_magic(self, *words: str) -> None:
         """`%reitos continue`, if on_request() did not replace it."""
@@ -465,6 +468,9 @@ class Autosaver:
         if request is None:
             raise UsageError(command.USAGE)
         found = self.savepoints.choose(request.version, request.inexact)
+        if found and self._lookup_error:
+            failure = message("continuing-failed", why=self._lookup_error)
+            raise UsageError(losses.join([failure, "" if request.as_saved else message("try-saved-code")], ". "))
         if request.dry_run:
             self._show_preview(found, request)
             return

@@ -1,5 +1,6 @@
 """A failover continues the running cell with --auto-continue, and otherwise names its savepoint."""
 
+import json
 import shutil
 import signal
 from contextlib import ExitStack
@@ -7,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from cluster import HEARTBEAT_TIMEOUT_MS
-from cluster_api import model_in_shim, notebook_at
+from cluster_api import model_in_shim, notebook_at, runs_at
 from daemon import REPO, signal_processes
 from hosts import Hosts, possible
 from long_cells import CUES
@@ -216,3 +217,36 @@ def test_a_cell_that_outlasts_the_stop_of_its_node_continues(cluster):
     run.release(2, 5)
     assert "Continuing" in run.nb.shown(run.nb.run("%reitos continue"))
     assert run.nb.text(REPORT).split() == [*STEPS, "32"]
+
+
+@pytest.mark.parametrize("has_edits", [False, True])
+def test_a_cell_continues_although_older_versions_are_lost_with_their_node(cluster, has_edits):
+    c = cluster(2)
+    survivor, owner = c.nodes
+    root = Path(c.root)
+    shutil.copy(REPO / "tests/lib/autosave_cues.py", root)
+    nb = notebook_at(c, owner, owner)
+    assert survivor.stop() == 0
+    nb.run(SETUP)
+    nb.calm()
+    survivor.start()
+    c.wait_all_up()
+    nb.run("rate = 1")
+    nb.calm()
+    nb.c.execute_async(LOOP)
+    wait_until((root / "at-release-2").exists, "the savepoint")
+    owner.lose()
+    wait_until(lambda: nb.kid in runs_at(survivor), "the failover")
+    client = c.connect(survivor, nb.kid)
+    for step in 2, 5:
+        (root / f"release-{step}").touch()
+    command = "%reitos continue"
+    if has_edits:  # they cannot be compared with the cells that ran
+        client.execute("rate = 2")
+        (root / "a.ipynb").write_text(json.dumps({"cells": [{"cell_type": "code", "source": "rate = 3"}]}))
+        error = client.execute(command).reply["evalue"]
+        assert "no chunk" in error and "--as-saved" in error
+        command += " --as-saved"
+    result = client.execute(command)
+    assert result.status == "ok", result.reply
+    assert client.execute("print(*steps, rate)").text.split() == [*STEPS, "1"]

@@ -257,6 +257,8 @@ class _Splitter:
 def _last_with_state(ask: Ask, version: int) -> tuple[int, set[str]]:
     """Returns the last version up to this one that has state, and the variables that cells have used since."""
     names: set[str] = set()
+    if version and not ask("show", version=version)[0].get("coalesced"):
+        return version, names  # "history" would also need its parent, which a failover may have lost
     for earlier in ancestors(ask, version):
         if not earlier.get("coalesced"):
             return earlier["version"], names
@@ -288,7 +290,7 @@ def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> Hi
 
     Raises NotResumable if a cell to run again is unknown.
     """
-    later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
+    later = list(ancestors(ask, head, after=savepoint["version"]))
     base = (later[-1]["parent"] or 0) if later else head
     later.reverse()
     _discount_trial_loads(ask, savepoint, later)
@@ -312,9 +314,7 @@ def find_acceptance(ask: Ask, savepoint: int) -> tuple[Version, markers.Edits] |
     Returns None if there is none, or if another cell has changed a variable since.
     """
     starts: set[str] = set()  # of the cells that have changed one
-    for version in ancestors(ask, ask("log", limit=0)[0]["head"]):
-        if version["version"] <= savepoint:
-            return None
+    for version in ancestors(ask, ask("log", limit=0)[0]["head"], after=savepoint):
         if marker := markers.read(version):
             if marker.savepoint != savepoint or starts - {version["started"]}:
                 return None

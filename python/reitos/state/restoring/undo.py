@@ -29,10 +29,14 @@ COMMAND = re.compile(r"\s*%reitos[ \t][^\n]*\s*")
 FORGET = re.compile(r"^\s*%reitos[ \t]+forget\b", re.MULTILINE)
 
 
-def ancestors(ask: Ask, number: int | None) -> Iterator[Version]:
-    while number:
+def ancestors(ask: Ask, number: int | None, after: int = 0) -> Iterator[Version]:
+    """Yields a version and its ancestors whose numbers are above `after`, newest first.
+
+    Raises Refusal at one that cannot be read. In a cluster, old versions may be lost with their nodes.
+    """
+    while number and number > after:
         page = ask("history", version=number, limit=PAGE_VERSIONS)[0]["versions"]
-        yield from page
+        yield from (version for version in page if version["version"] > after)
         number = page[-1]["parent"]
 
 
