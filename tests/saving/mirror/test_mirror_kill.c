@@ -61,11 +61,12 @@ static struct err why;
 
 static _Atomic int calls_left; /* 0: no kill */
 static _Atomic int64_t skew_us;
+static _Thread_local bool is_signing; /* the bucket's server rejects a time that is not its own */
 static int64_t (*true_wall_us)(void);
 
 static int64_t skewed_wall_us(void)
 {
-    return true_wall_us() + skew_us;
+    return true_wall_us() + (is_signing ? 0 : skew_us);
 }
 
 static void pass(const char *path)
@@ -111,7 +112,9 @@ int __wrap_httpc_session_call(struct httpc_session *s, const struct httpc_signed
                               struct httpc_response *r, struct err *e)
 {
     pass(home);
+    is_signing = true;
     int rc = __real_httpc_session_call(s, q, r, e);
+    is_signing = false;
     shared->trash_renames += strstr(q->request.url, ".claim") && *q->request.method == 'D';
     return rc;
 }
