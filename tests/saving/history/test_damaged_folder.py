@@ -220,7 +220,8 @@ def test_saving_recovers_after_the_data_folder_is_deleted(d):
     pid = nb.pid()
     nb.calm()
     nb.kill(pid)
-    wait_until(lambda: nb.model().get("pid") != pid, "the end of the kernel")
+    # Without its deleted mark, the shim cannot know that the old process never started a request.
+    wait_until(lambda: nb.model()["pid"] not in (pid, 0), "the next process")
     assert nb.text("print(x, y)") == "1 2"
     other = Notebook(d, "b.ipynb")
     other.run("z = 3")
