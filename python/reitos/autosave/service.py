@@ -470,7 +470,8 @@ class Autosaver:
         found = self.savepoints.choose(request.version, request.inexact)
         if found and self._lookup_error:
             failure = message("continuing-failed", why=self._lookup_error)
-            raise UsageError(losses.join([failure, "" if request.as_saved else message("try-saved-code")], ". "))
+            advice = "" if request.as_saved else message("try-saved-code")
+            raise UsageError(losses.join([failure, advice], ". "))
         if request.dry_run:
             self._show_preview(found, request)
             return
