@@ -27,8 +27,10 @@ def test_only_what_the_abandoned_marker_saw_has_changed(kind, cell):
                 entry(4, 3, "savepoint", "stop", ["slider"], source=REQUEST.source()),
                 entry(5, 3, kind, "stop", ["slider", "model"], **cell)]
 
-    def ask(query, limit, version=None):
+    def ask(query, limit=None, version=None):
         """Answers as the store would with these versions."""
+        if query == "show":
+            return versions[version - 1], []
         found = versions[::-1] if query == "log" else []
         while version:
             found.append(versions[version - 1])
