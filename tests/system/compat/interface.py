@@ -7,6 +7,7 @@ The code of a message is a fact, but its text may be reworded.
 import json
 import re
 import subprocess
+from datetime import date
 from pathlib import Path
 
 import websocket
@@ -14,13 +15,26 @@ import websocket
 from live_notebook import Notebook
 from waiting import DEADLINE, wait_until
 
+FIRST_MONDAY = date(1970, 1, 5)  # the periods of a limit are counted from this day
+
+
+def lasting_period_days(today):
+    """Returns the length of a period that does not end within a week.
+
+    The field `stop_in` appears only if the GPU-hours can run out before their period ends, so a weekly limit
+    would hide the field on weekends.
+    """
+    return next(days for days in range(14, 3650) if days - (today - FIRST_MONDAY).days % days > 7)
+
+
 # Every flag that needs no certificate, configuration file or etcd.
 DAEMON_OPTIONS = dict(
     allow_remote=True, allow_origin="https://example.org", allow_origin_pat="https://example[.]net",
     allow_host="example.org", preload="json", spares=0, default_kernel="python3", grace=60, sleep_after=1800,
     cull_idle_timeout=3600, cull_interval=300, cull_connected=True, cull_busy=True, cull_terminals=3600,
     journal_limit=64, state_quota=1024, lend_policy="fair-share", lend_half_life=3600, lend_long=600,
-    user_limit="gpu=2 cpu=8 mem=64G gpu-hours=40/7d kernels=20", group_limit="staff: gpu=8", lend_page_out=0,
+    user_limit=f"gpu=2 cpu=8 mem=64G gpu-hours=40/{lasting_period_days(date.today())}d kernels=20",
+    group_limit="staff: gpu=8", lend_page_out=0,
     lend_hold=600, simulated_devices=2, allow_hidden=True, carbon="DEU", price_device=2, price_energy=0.3,
     copy_rate=0, log="json", log_level="info")
 
