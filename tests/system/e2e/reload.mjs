@@ -17,7 +17,8 @@ print("hello", name, pin)`;
 export async function checkReload(page, root, server) {
   const box = prompt => page.locator('.jp-Stdin', { hasText: prompt }).locator('input');
   const bar = hasText => page.locator('.widget-html-content', { hasText }).waitFor();
-  const busy = () => page.locator('.jp-Notebook-ExecutionIndicator[data-status="busy"]').waitFor();
+  // Between two side panels, JupyterLab moves the indicator into the toolbar's overflow menu.
+  const busy = () => page.locator('.jp-Notebook-ExecutionIndicator[data-status="busy"]').waitFor({ state: 'attached' });
   await box('who?').waitFor();
   await page.reload();
   await bar('1/3');
