@@ -8,6 +8,7 @@
 #include "base/files/fs.h"
 #include "base/log.h"
 #include "cli/core/ask.h"
+#include "cli/proxy/interrupted_save.h"
 #include "cli/proxy/missed.h"
 #include "cli/proxy/missed_files.h"
 #include "wire/vscode.h"
@@ -105,13 +106,23 @@ bool unattended_on_output(struct unattended *u, struct jmsg *m)
     return true;
 }
 
+static void recover_notebook(const struct identity *identity)
+{
+    const char *notebook = json_get_str(identity->annotation, "notebook", NULL);
+    struct err e = {0};
+    if (notebook && interrupted_save_recover(notebook, &e) < 0)
+        log_warn("cannot recover an interrupted save", "notebook", notebook, "reason", e.msg, NULL);
+}
+
 bool unattended_begin(struct unattended *u)
 {
     const struct conf *conf = &u->identity->cli->conf;
     if (u->missed)
         return true;
-    if (!identity_is_interactive(u->identity) || !u->from || !has_work(u) || u->wants_input ||
-        !auto_continue_is_on(conf->auto_continue))
+    if (!identity_is_interactive(u->identity))
+        return false;
+    recover_notebook(u->identity);
+    if (!u->from || !has_work(u) || u->wants_input || !auto_continue_is_on(conf->auto_continue))
         return false;
     client_end_leave(conf->data);
     struct err e = {0};

@@ -23,7 +23,8 @@ void unattended_free(struct unattended *u); /* NULL-safe; before kern_close() */
 /* Messages are borrowed. The second returns true if `m` must not be relayed. */
 void unattended_on_request(struct unattended *u, struct jmsg *request);
 bool unattended_on_output(struct unattended *u, struct jmsg *m);
-/* The server has gone. Returns whether the kernel continues without it. */
+/* The server has gone. Recovers the notebook if the server was saving it, and returns whether the
+ * kernel continues without a server. */
 bool unattended_begin(struct unattended *u);
 enum window_verdict unattended_poll(struct unattended *u); /* call it periodically */
 

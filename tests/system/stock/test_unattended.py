@@ -14,20 +14,48 @@ from waiting import DEADLINE, code_waiting_for, wait_until
 
 LOOP = "for i in range(6):\n    print(i)\n    save_if(i == 1); kill_if(i == 3)"
 
+# A configuration file with which Jupyter Server loses its terminal in the middle of a save.
+HANG_UP_IN_SAVE = """
+import signal, nbformat
+def write(notebook, file, **options):
+    file.write({written!r})
+    file.flush()
+    signal.raise_signal(signal.SIGHUP)
+nbformat.write = write
+"""
 
-def run_all_and_lose_the_server(user):
-    user.env |= {"REITOS_AUTO_CONTINUE": "on", "REITOS_STATE_AUTOSAVE": "1000000"}
+
+def run_all(user, auto_continue="on", options=()):
+    user.env |= {"REITOS_AUTO_CONTINUE": auto_continue, "REITOS_STATE_AUTOSAVE": "1000000"}
     sources = [f"import sys\nsys.path.append({install_cues(user.home)!r})\n{CUES}\n"
                + code_waiting_for(user.work / "night") + LOOP, "print('last', i)"]
     user.notebook("a.ipynb", *(code(source, id=f"c{n}") for n, source in enumerate(sources)))
-    server = StockServer(user)
+    server = StockServer(user, options=options)
     notebook = server.open("a.ipynb")
     for n, source in enumerate(sources):
         notebook.channels.execute_async(source, f"c{n}")
     wait_until(lambda: any(kernel["running"] and kernel["waiting"] for kernel in
                            server.api("GET", "reitos/api/kernels").json()["kernels"]), "the queue")
-    server.process.send_signal(signal.SIGHUP)
-    server.process.wait(DEADLINE)
+    return notebook
+
+
+def run_all_and_lose_the_server(user):
+    notebook = run_all(user)
+    notebook.server.process.send_signal(signal.SIGHUP)
+    wait_until_unattended(user, notebook)
+
+
+def run_all_and_lose_the_server_in_a_save(user, written, auto_continue="on"):
+    config = user.work / "hang_up.py"
+    config.write_text(HANG_UP_IN_SAVE.format(written=written))
+    notebook = run_all(user, auto_continue, [f"--config={config}"])
+    notebook.channels.close()  # the server then saves the running cell's output
+    assert notebook.server.process.wait(DEADLINE) == -signal.SIGHUP
+    return notebook
+
+
+def wait_until_unattended(user, notebook):
+    notebook.server.process.wait(DEADLINE)
     record = user.data / "kernels" / notebook.kid / "kernel.json"
     wait_until(lambda: "unattended" in json.loads(record.read_text())["annotation"], "the proxy to notice")
 
@@ -49,6 +77,26 @@ def test_notebook_is_finished_without_a_server(user):
     finish(user)
     wait_until(lambda: not list((user.data / "kernels").iterdir()), "the kernel to stop")
     assert StockServer(user).open("a.ipynb").run("print(i)") == "5"
+
+
+def test_notebook_is_finished_although_the_server_died_in_a_save(user):
+    wait_until_unattended(user, run_all_and_lose_the_server_in_a_save(user, written=""))
+    finish(user)
+    assert [path.name for path in user.work.glob("*a.ipynb*")] == ["a.ipynb"]
+
+
+def test_half_written_notebook_is_set_aside_when_the_kernel_stops_with_its_server(user):
+    run_all_and_lose_the_server_in_a_save(user, written='{"cells": [', auto_continue="off")
+    wait_until(lambda: not (user.work / ".~a.ipynb").exists(), "the backup to return")
+    assert [cell["id"] for cell in user.read("a.ipynb")["cells"]] == ["c0", "c1"]
+    assert (user.work / "a.ipynb.invalid").read_text() == '{"cells": ['
+
+
+def test_backup_does_not_replace_a_complete_notebook(user):
+    user.notebook(".~a.ipynb", code("older"))
+    run_all_and_lose_the_server(user)
+    finish(user)
+    assert (user.work / ".~a.ipynb").exists()
 
 
 @pytest.mark.extended
