@@ -44,6 +44,17 @@ def rest_of(iterator: Any) -> range:
     return range(whole.start + index * whole.step, whole.stop, whole.step)
 
 
+def is_tail(tail: object, whole: object) -> bool:
+    """Returns whether both are ranges, and `tail` is what remains of `whole` after some or none of its items.
+
+    From Python 3.12, a range's iterator forgets the items that it has yielded, so its source is such a tail.
+    """
+    if type(tail) is not range or type(whole) is not range or tail.step != whole.step:
+        return False
+    rest = whole[(tail.start - whole.start) // whole.step:]
+    return rest.start == tail.start and rest == tail
+
+
 def _arguments(combinator: Any) -> list[Any]:
     return list(filter(kinds.is_iterator, combinator.__reduce__()[1]))
 

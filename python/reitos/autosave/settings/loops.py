@@ -41,14 +41,17 @@ def _iterated(node: ast.expr, derivation: Derivation) -> list[ast.expr]:
     return [part for argument in arguments for part in _iterated(argument, derivation)]
 
 
-def _with_exact_end(rounded: range, loop: ast.For, derivation: Derivation) -> range:
+def _as_written(rounded: range, loop: ast.For, derivation: Derivation, has_started: bool) -> range:
     """Returns the range as the loop's header gives it after the edit, or `rounded` if that is unknown.
 
     An iterator rounds its end up to a whole step, which can add an empty batch once its position has moved.
+    One that `has_started` may also have forgotten its start.
     """
     for node in _iterated(loop.iter, derivation):
         written = derivation.values(node)[1]
-        if type(written) is range and written == rounded and written.step == rounded.step:
+        if type(written) is not range or not iterators.is_tail(rounded, written):
+            continue
+        if has_started or written.start == rounded.start:
             return written
     return rounded
 
@@ -87,7 +90,7 @@ class _Loops:
             write = edit.find(edit.saved, index)
             old, new = (node.value for node in write.nodes) if write else (source, source)
             if type(new) is range and derivation and isinstance(loop, ast.For):
-                new = _with_exact_end(new, loop, derivation)
+                new = _as_written(new, loop, derivation, has_started=write is None)
             if type(old) is not range or type(new) is not range or not self._move(running, old, new, counting):
                 edit.remarks.append(Remark("the loop", message("setting-position-unknown"), is_refusal=True))
             if write:

@@ -10,7 +10,7 @@ import ast
 import contextlib
 from collections.abc import Iterator
 
-from reitos.autosave.settings import fields, kinds, naming
+from reitos.autosave.settings import fields, iterators, kinds, naming
 from reitos.autosave.settings.edit import Edit, Remark, State, Write, reachable
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
@@ -143,6 +143,13 @@ def _is_edited(write: Write, written: set[str]) -> bool:
                    for place in chain)
 
 
+def _is_progress(write: Write) -> bool:
+    """Returns whether an iterator's range differs only by the items that the loop has taken."""
+    how, name = write.place.key
+    is_source = how in (fields.SOURCE, fields.FIXED) and type(name) is int  # only sources are numbered
+    return is_source and iterators.is_tail(write.saved, write.value)
+
+
 def _add_settings(edit: Edit, settings: Edit) -> None:
     """Adds the writes of `settings`, except to fields that get a value already."""
     writes = {(id(write.place.holder), write.place.key): write for write in edit.writes}
@@ -166,6 +173,7 @@ def _refuse_half_applied(edit: Edit, learned: list[Write]) -> None:
 
 def restrict(edit: Edit, settings: Edit | None = None) -> None:
     """Drops what may be the loop's work. `settings` comes from a control that has run with the new files."""
+    edit.writes[:] = [write for write in edit.writes if not _is_progress(write)]
     assigned, mutated = _written_names(edit)
     written = assigned | mutated
     mutable = _objects_named(edit, mutated)
