@@ -90,7 +90,8 @@ def scale_time_limit(item):
     marker = item.get_closest_marker("timeout")
     if marker or item.config.getoption("timeout") is None:
         seconds = marker.args[0] if marker else float(item.config.getini("timeout"))
-        item.add_marker(pytest.mark.timeout(scaled(seconds)), append=False)
+        options = marker.kwargs if marker else {}
+        item.add_marker(pytest.mark.timeout(scaled(seconds), **options), append=False)
 
 
 def pytest_generate_tests(metafunc):

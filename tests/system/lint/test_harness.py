@@ -45,9 +45,10 @@ from waiting import DEADLINE
 def test_default(request):
     assert (DEADLINE, request.node.get_closest_marker("timeout").args) == (300, (900,))
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(600, func_only=True)
 def test_marked(request):
     assert request.node.get_closest_marker("timeout").args == (1500,)
+    assert request.node.get_closest_marker("timeout").kwargs == {"func_only": True}
 """
 
 
