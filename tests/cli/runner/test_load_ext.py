@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import subprocess
+import textwrap
 
 import nbformat
 import pytest
@@ -314,6 +315,7 @@ def test_files_packages_and_notices_when_the_store_dies_with_the_machine(machine
 # A double of Colab's shell, which runs commands itself and has an exception handler.
 HOSTING = """
 import subprocess
+import textwrap
 def install(shell):
     def system(self, cmd):
         child = subprocess.Popen(self.var_expand(cmd, depth=1), shell=True)
@@ -347,3 +349,23 @@ def test_an_installed_command_continues_under_a_hosts_own_shell(machine):
     kernel.run(first)
     assert "hooks" not in kernel.run("%reitos continue")
     assert (machine.work / "rows").read_text().splitlines() == [f"{{1}} {step} {step < 3}" for step in range(6)]
+
+
+def test_a_restored_function_has_its_source_and_gets_savepoints(machine):
+    train = "def train():\n    global total\n" + textwrap.indent(LOOP, "    ")
+    kernel = machine.start()
+    kernel.run(LOAD)
+    kernel.run(SETUP)
+    kernel.save(train + "\n\n")
+    for _ in range(2):  # the second kernel saves a function that it has never compiled
+        kernel.kill()
+        kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
+        kernel.run(LOAD)
+        kernel.run("%reitos resume")
+        kernel.save("import inspect")
+        assert kernel.run("print(inspect.getsource(train))") == train
+    kernel.die_in("train()")
+    kernel = machine.start()
+    kernel.run(LOAD)
+    assert "Continuing at the end of step 3" in kernel.run("%reitos continue")
+    assert kernel.run(CHECK) == "True True"

@@ -4,7 +4,6 @@ from __future__ import annotations
 import __future__
 
 import functools
-import linecache
 import operator
 import re
 import sys
@@ -93,11 +92,7 @@ def restore_shell(state: dict[str, Any], shell: Any) -> None:
         ns["_dh"][:], shell.dir_stack[:] = state["folders"]
     if hasattr(shell.compile, "flags"):
         shell.compile.flags = shell.compile.flags & ~FUTURE | state.get("future", 0)
-    for name, number in state["files"].items():  # for tracebacks and inspect.getsource()
-        if number < len(state["in"]) and hasattr(shell.compile, "_filename_map"):
-            source = state["in"][number]
-            linecache.cache[name] = len(source), None, source.splitlines(True), name
-            shell.compile._filename_map[name] = number
+    cell_files.restore(shell, state["files"], state["in"])
     for name, command in state["aliases"]:
         if not secret_values.is_incomplete(command):
             shell.alias_manager.define_alias(name, command)
