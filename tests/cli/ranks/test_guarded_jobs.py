@@ -28,6 +28,7 @@ import autosave_cues
 from reitos.autosave import service
 if os.path.exists("checkpoint.pt"):
     os.write(1, b"resumed\\n")
+    dist.barrier()  # the other rank may still be connecting
     dist.destroy_process_group()
     raise SystemExit
 saved = torch.zeros(1)

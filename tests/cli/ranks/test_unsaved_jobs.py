@@ -13,6 +13,7 @@ from torch.distributed.pipelining import PipelineStage, ScheduleGPipe
 dist.init_process_group("gloo")
 schedule = ScheduleGPipe(PipelineStage(torch.nn.Linear(2, 2), dist.get_rank(), 3, torch.device("cpu")), 3)
 schedule.step(*[torch.ones(6, 2)] * (dist.get_rank() == 0))
+dist.barrier()  # the last rank may still be connecting
 dist.destroy_process_group()
 '''
 STATIC_GRAPH = '''

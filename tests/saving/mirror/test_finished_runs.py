@@ -52,6 +52,7 @@ dist.init_process_group("gloo")
 print("trained")
 with open(f"shard-{dist.get_rank()}", "wb") as file:
     file.write(os.urandom(100))
+dist.barrier()  # the other rank may still be connecting
 dist.destroy_process_group()
 '''
 TORCH = f'''import os, torch
