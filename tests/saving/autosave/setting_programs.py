@@ -1,6 +1,7 @@
 """Programs whose set-up is edited while they are saved. `<<old|new|newer>>` has a text for each version."""
 
 import re
+import sys
 from dataclasses import dataclass
 
 REFUSED = "refused"
@@ -168,6 +169,9 @@ loader.size = <<4|2>>"""), HALVED),
                                    "log == list(range(6))", ["the loop", "log"], has_control=False),
     "shorter-without-control": Case(epochs("", "epoch").replace("range(4)", "range(<<4|3>>)"),
                                     "log == list(range(3))", ["the loop", "log"], has_control=False),
+    "earlier-start-without-control": Case(
+        epochs("", "epoch").replace("range(4)", "range(<<1|0>>, 4)"), "log == [1, 2, 3]",
+        ["the loop", "log"] if sys.version_info < (3, 12) else ["log"], has_control=False),
     "counter-without-control": Case(epochs("numbers = iter(range(9))", "next(numbers)"),
                                     "log == list(range(4))", ["log"], has_control=False),
     "without-control": Case(epochs("data = [<<1|2>>] * 20\nweights = [0]\ndef step(w):\n    w[0] += data[0]",

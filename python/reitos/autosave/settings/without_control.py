@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import sys
 from collections.abc import Iterator
 
 from reitos.autosave.settings import fields, iterators, kinds, naming
@@ -145,6 +146,8 @@ def _is_edited(write: Write, written: set[str]) -> bool:
 
 def _is_progress(write: Write) -> bool:
     """Returns whether an iterator's range differs only by the items that the loop has taken."""
+    if sys.version_info < (3, 12):  # the iterator keeps its whole range, so any difference is an edit
+        return False
     how, name = write.place.key
     is_source = how in (fields.SOURCE, fields.FIXED) and type(name) is int  # only sources are numbered
     return is_source and iterators.is_tail(write.saved, write.value)
