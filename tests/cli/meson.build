@@ -1,5 +1,6 @@
 unit_tests += {
   'tests/cli/core/test_cli.c': commands,
+  'tests/cli/proxy/test_interrupted_save.c': cli,
   'tests/cli/runner/test_autosave.c': cli,
   'tests/cli/runner/test_nbresume.c': cli,
 }

@@ -11,8 +11,9 @@
 #include "base/err.h"
 
 /* Moves the copy back if the copy is valid JSON and the notebook is not. What the notebook held is
- * kept as NAME.invalid. Does nothing if either file is missing, and leaves both as they were after
- * an error. Call it only when the server has gone, because a save in progress looks the same. */
+ * kept as NAME.invalid, with a number if that exists. Does nothing if either file is missing, and
+ * leaves both as they were after an error, which is ERR_CONFLICT if the notebook changes meanwhile.
+ * Call it only when the server has gone, because a save in progress looks the same. */
 int interrupted_save_recover(const char *notebook, struct err *e) WARN_UNUSED;
 
 #endif
