@@ -427,8 +427,11 @@ scale.register_kernel("cpu")(lambda x, by: x * by + 1)
 torch.library.define("mine::shift", "(Tensor x) -> Tensor")
 torch.library.impl("mine::shift", "default", lambda x: x + 2)
 torch.library.register_autograd("mine::shift", lambda ctx, grad: 5 * grad)
-torch.library.register_fake("mine::shift", lambda x: torch.empty_like(x))
+strict = {"allow_override": False} if "allow_override" in torch.library.register_fake.__kwdefaults__ else {}
+torch.library.register_fake("mine::shift", lambda x: torch.empty_like(x), **strict)
 torch.library.register_vmap("mine::shift", lambda info, dims, x: (x + 7, dims[0]))
+from torch.testing._internal.two_tensor import TwoTensor
+torch.library.register_torch_dispatch("mine::shift", TwoTensor, lambda *_: torch.tensor(11))
 
 library = torch.library.Library("other", "DEF")
 library.define("half(Tensor x) -> Tensor")
@@ -455,7 +458,7 @@ for i in range(5):
     save_if(i == 1); kill_if(i == 3)
 """
 AFTER_OPERATORS = ("weight.tolist(), torch.ops.mine.scale(torch.ones(1, device='meta'), 1.0), "
-                   "scale is steps[0], "
+                   "scale is steps[0], torch.ops.mine.shift(TwoTensor(torch.ones(1), torch.ones(1))), "
                    "torch.vmap(torch.ops.mine.shift)(torch.ones(1, 1)), torch.zeros(1).erfinv(), "
                    "torch.ops.mine.shift(torch.ones(1, device='meta'))")
 

@@ -2,7 +2,7 @@
 
 The dispatcher holds them in native code. An operator from custom_op() knows its own functions, and the calls on
 any other Library are recorded. Loading an object only defines the operators that this process lacks, so a trial
-load changes nothing. The kernels are registered when the library state is placed. Nothing is ever unregistered,
+load changes nothing. The kernels are registered when the library state is placed. No operator is unregistered,
 because an OpOverload would be left with a dangling handle; a notice names what stays.
 
 Recorders run in the registering thread, and everything else on the main thread.
@@ -31,6 +31,7 @@ CUSTOM_OPS = "torch._library.custom_ops"
 FAKE_IMPL = "torch._library.fake_impl"
 METHODS = ("define", "impl", "fallback", "_register_fake", "_register_torch_dispatch_rule",
            "_register_effectful_op", "register_symm_mem_args")
+EXCLUSIVE_METHODS = "_register_fake", "_register_torch_dispatch_rule"  # these may refuse a second function
 GO_BETWEENS = "torch.library", "torch._library.", "functools", "typing_extensions", "warnings"
 
 Key = tuple[str, str, str, int]  # namespace, kind, dispatch key, and a number among those that are equal
@@ -51,6 +52,7 @@ class Record:
         self.definitions: list[Call] = []
         self.kernels: list[Call] = []
         self.held: Any = None  # a restored Library, until a variable takes it
+        self._handles: dict[tuple[object, ...], Any] = {}  # by method, and arguments other than the function
         _records[key] = self
 
     def close(self) -> None:
@@ -60,6 +62,23 @@ class Record:
     def is_open(self) -> bool:
         library = self.library()
         return library is not None and library.m is not None
+
+    def keep_handle(self, library: Any, call: Call) -> None:
+        """Keeps the handle that undoes `call`, which has just returned, if replay() will need it."""
+        name, args, _ = call
+        if name in EXCLUSIVE_METHODS:
+            self._handles[name, args[:-1]] = library._registration_handles[-1]
+
+    def replay(self, library: Any, call: Call) -> None:
+        """Registers a saved kernel, in place of the one that this process has for the same purpose."""
+        name, args, named = call
+        if name in EXCLUSIVE_METHODS and (handle := self._handles.pop((name, args[:-1]), None)):
+            handle.destroy()
+            library._registration_handles.remove(handle)
+            if "allow_override" in named:  # these versions keep a fake implementation's Meta kernel
+                named = {**named, "allow_override": True}
+        _plain[name](library, *args, **named)
+        self.keep_handle(library, call)
 
 
 def _open_records() -> list[Record]:
@@ -112,6 +131,7 @@ def _note(library: Any, call: Call, result: object, caller: types.FrameType) -> 
     else:
         record = _find_record(library) or _new_record(library)
         (record.definitions if is_definition else record.kernels).append(call)
+        record.keep_handle(library, call)
 
 
 def _recorded(patch: patching.Patch, name: str, plain: Callable[..., Any]) -> Callable[..., Any]:
@@ -197,8 +217,8 @@ def _register_kernels(record: Record, kernels: list[Call]) -> None:
     _torch().library._impls.difference_update(library._op_impls)  # or it may refuse to replace them
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # about overriding a kernel
-        for name, args, named in kernels:
-            _plain[name](library, *args, **named)
+        for call in kernels:
+            record.replay(library, call)
     record.kernels = list(kernels)
 
 
