@@ -154,7 +154,8 @@ def test_goes_on(library, what):
     expected = plain.text(check)
     killed = start("killed")
     killed.calm()
-    assert killed.log()["head"] == 2, "looking for changes makes none"
+    kinds = [version["kind"] for version in killed.log()["versions"]]  # a slow set-up also takes savepoints
+    assert [kind for kind in kinds if kind != "savepoint"] == ["cell", "cell"], "looking for changes makes none"
     killed.kill(killed.pid())
     r = killed.run(check)
     assert r.text == expected + "\n"
