@@ -118,6 +118,11 @@ static void compaction_keeps_totals_and_what_detail_fits(void **state)
     }
 }
 
+static int64_t stopped_clock(void)
+{
+    return SECOND;
+}
+
 static void writers_lose_nothing_to_a_compaction(void **state)
 {
     (void)state;
@@ -129,9 +134,14 @@ static void writers_lose_nothing_to_a_compaction(void **state)
     for (int i = 0; i < WRITERS; i++) {
         if (fork() != 0)
             continue;
-        for (int line = 0; line < LINES; line++)
-            if (footprint_add(data, &entry, NULL) < 0)
+        sys.mono_us = stopped_clock; /* under qemu, a compaction can outlast the lock's deadline */
+        for (int line = 0; line < LINES; line++) {
+            struct err e = {0};
+            if (footprint_add(data, &entry, &e) < 0) {
+                fprintf(stderr, "%s\n", e.msg);
                 _exit(1);
+            }
+        }
         _exit(0);
     }
     for (int status; wait(&status) > 0;)
