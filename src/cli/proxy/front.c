@@ -5,8 +5,8 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/sys.h"
 #include "cli/proxy/routes.h"
+#include "wire/jsession.h"
 #include "wire/zmq_uv.h"
 
 #define IOPUB_PENDING_MAX ((size_t)4 << 20) /* beyond it the journal, on disk, is the queue */
@@ -24,7 +24,7 @@ struct front {
     struct zctx *ctx;
     struct front_sock socks[SOCK_COUNT];
     char *key;
-    char session[SYS_UUID_MAX];
+    struct jsession session;
     struct routes *routes;
     json_t *late_notices; /* array of contents, for the next cell */
     bool interactive;     /* the running request is a user's cell */
@@ -93,6 +93,7 @@ static void publish(struct front *f, struct jmsg *m)
     autofree char *topic =
         jmsg_head(m, &h, &e) < 0 ? xstrdup("kernel") : xasprintf("kernel.%s", h->msg_type);
     struct slice id = {topic, strlen(topic)};
+    jsession_follow(&f->session, m);
     if (zsock_send_jmsg(f->socks[SOCK_IOPUB].z, &id, 1, m, f->key, &e) < 0)
         log_warn("cannot publish kernel output", "reason", e.msg, NULL);
 }
@@ -109,7 +110,7 @@ static void on_subscription(void *arg, const struct slice *frames, size_t n)
     if (!content)
         return; /* a topic that is not text is nobody's */
     autojmsg struct jmsg *m =
-        jmsg_make(JCHAN_IOPUB, "iopub_welcome", s->front->session, NULL, content);
+        jmsg_make(JCHAN_IOPUB, "iopub_welcome", jsession_id(&s->front->session), NULL, content);
     publish(s->front, m);
 }
 
@@ -118,6 +119,7 @@ static void on_subscription(void *arg, const struct slice *frames, size_t n)
 static void send_to(struct front *f, enum jchan ch, struct slice identity, struct jmsg *m)
 {
     struct err e = {0};
+    jsession_follow(&f->session, m);
     if (zsock_send_jmsg(f->socks[sock_of(ch)].z, &identity, 1, m, f->key, &e) < 0)
         log_warn("cannot send a reply", "reason", e.msg, NULL);
 }
@@ -172,7 +174,8 @@ static void publish_beside(struct front *f, struct jmsg *output, const char *typ
     if (!content || jmsg_json(output, JPART_PARENT, &parent, NULL) < 0)
         return;
     autojmsg struct jmsg *request = jmsg_from_json(JCHAN_SHELL, parent, NULL, NULL, NULL);
-    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, type, f->session, request, content);
+    autojmsg struct jmsg *m =
+        jmsg_make(JCHAN_IOPUB, type, jsession_id(&f->session), request, content);
     publish(f, m);
 }
 
@@ -230,7 +233,8 @@ void front_deliver(struct front *f, struct jmsg *m)
 void front_status(struct front *f, struct jmsg *request, const char *state)
 {
     autojson json_t *content = json_pack("{s:s}", "execution_state", state);
-    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "status", f->session, request, content);
+    autojmsg struct jmsg *m =
+        jmsg_make(JCHAN_IOPUB, "status", jsession_id(&f->session), request, content);
     publish(f, m);
 }
 
@@ -239,7 +243,7 @@ void front_send(struct front *f, struct jmsg *request, enum jchan channel, const
 {
     if (!content)
         return;
-    autojmsg struct jmsg *m = jmsg_make(channel, type, f->session, request, content);
+    autojmsg struct jmsg *m = jmsg_make(channel, type, jsession_id(&f->session), request, content);
     front_deliver(f, m);
 }
 
@@ -255,7 +259,8 @@ void front_reply(struct front *f, struct jmsg *request, const char *type, json_t
     const struct jhead *h;
     struct err e = {0};
     json_object_set_new(body, "status", json_string("ok"));
-    autojmsg struct jmsg *m = jmsg_make(request->channel, type, f->session, request, body);
+    autojmsg struct jmsg *m =
+        jmsg_make(request->channel, type, jsession_id(&f->session), request, body);
     if (jmsg_head(m, &h, &e) >= 0)
         deliver_reply(f, m, h);
 }
@@ -319,7 +324,6 @@ int front_open(uv_loop_t *loop, const json_t *file, front_cb cb, void *arg, stru
     f->late_notices = json_array();
     f->cb = cb;
     f->arg = arg;
-    sys_uuid(f->session);
     for (int i = 0; i < SOCK_COUNT; i++) {
         int r = open_sock(f, loop, file, i, e);
         if (r < 0) {

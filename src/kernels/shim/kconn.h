@@ -36,6 +36,6 @@ int kconn_request(struct kconn *c, const char *type, const json_t *content,
 /* One heartbeat; call every 10 s. Returns how many were not answered in a row. */
 int kconn_beat(struct kconn *c);
 uint64_t kconn_count(const struct kconn *c); /* messages received */
-const char *kconn_session(void);             /* session id of the shim's own messages */
+const char *kconn_session(void);             /* session id of the shim's own requests */
 
 #endif

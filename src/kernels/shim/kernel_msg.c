@@ -385,7 +385,7 @@ static void on_no_reply(void *arg)
                               : error_content("NoReply", "the kernel gave no reply to this request",
                                               k->execution_count);
     autojmsg struct jmsg *reply =
-        jmsg_make(JCHAN_SHELL, "execute_reply", kconn_session(), running, content);
+        jmsg_make(JCHAN_SHELL, "execute_reply", jsession_id(&k->session), running, content);
     kernel_record(k, reply);
     execq_reply(k->queue, reply);
 }
@@ -713,6 +713,7 @@ static void on_message(void *arg, struct jmsg *m)
     const struct jhead *h;
     if (jmsg_head(m, &h, NULL) < 0)
         return; /* decoded by the connection already */
+    jsession_follow(&k->session, m);
     if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_suspend"))
         kernel_suspend_begin(k, m);
     else if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_preemption"))

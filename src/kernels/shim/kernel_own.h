@@ -20,6 +20,7 @@
 #include "shim/execq.h"
 #include "shim/kernel.h"
 #include "shim/kfiles.h"
+#include "wire/jsession.h"
 
 /* How the next process gets its state. */
 struct kernel_successor {
@@ -67,6 +68,7 @@ struct kernel {
     struct execq *queue;
     struct admission *admission;
     struct journal *journal;
+    struct jsession session; /* of what the shim tells clients */
     struct delivery delivery;
     struct loan loan;
     struct gpu_tenant gpu;

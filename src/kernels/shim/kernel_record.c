@@ -121,7 +121,7 @@ static bool tell_cell(struct kernel *k, const char *code, const char *text)
         return false;
     autojson json_t *content = notice_with_code(code, notice_content(NOTICE_WARNING, text, NULL));
     autojmsg struct jmsg *m =
-        jmsg_make(JCHAN_IOPUB, "display_data", kconn_session(), request, content);
+        jmsg_make(JCHAN_IOPUB, "display_data", jsession_id(&k->session), request, content);
     return append(k, m, NULL) == 0;
 }
 
@@ -169,7 +169,7 @@ void kernel_record(struct kernel *k, struct jmsg *m)
 void kernel_say(struct kernel *k, enum jchan ch, const char *type, const struct jmsg *parent,
                 json_t *content)
 {
-    autojmsg struct jmsg *m = jmsg_make(ch, type, kconn_session(), parent, content);
+    autojmsg struct jmsg *m = jmsg_make(ch, type, jsession_id(&k->session), parent, content);
     json_decref(content);
     kernel_record(k, m);
 }

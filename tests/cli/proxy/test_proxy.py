@@ -208,6 +208,18 @@ def test_debugger(shared):
     assert "hashMethod" in reply["body"]
 
 
+def test_added_messages_have_the_session_of_the_kernel(shared):
+    """JupyterLab discards the messages that it has not yet handled when the session changes."""
+    session = shared.text("print(get_ipython().kernel.session.session, end='')")
+    request = shared.kc.kernel_info()
+    added = [shared.shell(request)]  # the shim replies, and the proxy publishes the status
+    while added[-1]["content"].get("execution_state") != "idle":
+        m = shared.kc.get_iopub_msg(timeout=DEADLINE)
+        if m["parent_header"].get("msg_id") == request:
+            added.append(m)
+    assert {m["header"]["session"] for m in added} == {session}
+
+
 def test_subshell(shared, tmp_path):
     shared.run("pass")  # takes any reply that is left from the client's start
     reply = shared.control("create_subshell_request", {})

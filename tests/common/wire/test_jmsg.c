@@ -10,6 +10,7 @@
 
 #include "base/alloc.h"
 #include "wire/jmsg.h"
+#include "wire/jsession.h"
 
 #define S(text)                  \
     {                            \
@@ -375,6 +376,27 @@ static void test_zmq(void **state)
     assert_int_equal(jmsg_from_zmq(JCHAN_IOPUB, frames + 2, 6, "", &m, &e), ERR_PROTOCOL);
 }
 
+static const char *follow(struct jsession *s, const char *session)
+{
+    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "status", session, NULL, NULL);
+    jsession_follow(s, m);
+    return jsession_id(s);
+}
+
+static void test_session(void **state)
+{
+    (void)state;
+    struct jsession s = {0};
+    char too_long[JSESSION_ID_MAX + 1] = {0};
+    memset(too_long, 'x', JSESSION_ID_MAX);
+    assert_string_not_equal(jsession_id(&s), "");
+    assert_string_equal(follow(&s, "first"), "first");
+    assert_string_equal(follow(&s, ""), "first");
+    assert_string_equal(follow(&s, too_long), "first");
+    assert_string_equal(follow(&s, too_long + 1), too_long + 1);
+    assert_string_equal(follow(&s, "next"), "next");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -385,6 +407,7 @@ int main(void)
         cmocka_unit_test(test_legacy_binary), cmocka_unit_test(test_legacy_binary_of_others),
         cmocka_unit_test(test_legacy_bad),    cmocka_unit_test(test_legacy_utf8),
         cmocka_unit_test(test_sign),          cmocka_unit_test(test_zmq),
+        cmocka_unit_test(test_session),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -68,6 +68,22 @@ def test_execute(server, kernel, v1):
     c.close()
 
 
+def test_added_messages_have_the_session_of_the_kernel(server, kernel):
+    """JupyterLab discards the messages that it has not yet handled when the session changes."""
+    c = server.connect(kernel)
+    session = c.execute("print(get_ipython().kernel.session.session, end='')").text
+    c.wait_busy(c.execute_async(UNTIL_INTERRUPTED))
+    from_shim = c.collect(c.request("kernel_info_request"))
+    assert {m["header"]["session"] for m in from_shim} == {session}
+    wait_until(lambda: server.api("GET", f"api/kernels/{kernel}").json()["execution_state"] == "busy")
+    other = server.connect(kernel)
+    greeting = other.recv()
+    assert (greeting["content"], greeting["parent_header"]) == ({"execution_state": "busy"}, {})
+    assert greeting["header"]["session"] == session
+    other.close()
+    c.close()
+
+
 @pytest.mark.parametrize("v1", [True, False], ids=["v1", "legacy"])
 def test_binary_buffers_round_trip(server, kernel, v1):
     c = server.connect(kernel, v1=v1)

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { File } from 'node:buffer';
 import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 
 import { PageConfig } from '@jupyterlab/coreutils';
@@ -217,6 +219,34 @@ test('two clients of one kernel each get what is theirs', async () => {
   const [a, b] = await Promise.all([run(kernel, 'print("a")'), run(second, 'print("b")')]);
   assert.equal(a.text, 'a\n');
   assert.equal(b.text, 'b\n');
+  await kernel.shutdown();
+});
+
+test('messages that wait behind a loading widget are handled', async () => {
+  const kernel = await client().kernels.startNew({ name: 'python3' });
+  await kernel.info;
+  kernel.commsOverSubshells = 'disabled'; // so that the shim's messages are the last to arrive
+  const received = [];
+  kernel.anyMessage.connect((_, { msg, direction }) => {
+    if (direction === 'recv') received.push(msg);
+  });
+  const arrival = type => until(type, () => received.some(message => message.header.msg_type === type));
+  const updates = [];
+  kernel.registerCommTarget('slow', async comm => {
+    comm.onMsg = message => { updates.push(message.content.data); };
+    await arrival('comm_msg');
+    received.length = 0;
+    kernel.requestKernelInfo(); // the shim answers it in the kernel's place
+    await arrival('kernel_info_reply');
+  });
+  const cell = run(kernel, [
+    'import comm, os, time', 'c = comm.create_comm("slow"); c.send({"value": 7})',
+    'while not os.path.exists("loaded"): time.sleep(0.05)'
+  ].join('\n'));
+  await until('the update is handled', () => updates.length);
+  assert.deepEqual(updates, [{ value: 7 }]);
+  writeFileSync(join(daemon.root, 'loaded'), '');
+  assert.equal((await cell).reply.status, 'ok');
   await kernel.shutdown();
 });
 

@@ -141,6 +141,7 @@ static int is_for(const struct client *c, struct jmsg *m)
 
 static void send_message(struct client *c, struct jmsg *m)
 {
+    jsession_follow(&c->k->header_session, m);
     struct buf frame = BUF_INIT(JMSG_MAX_BYTES * 2);
     int binary = 1, large = m->seq && jmsg_bytes(m) >= SHARED_MIN, form = c->v1 != 0;
     if (large && c->k->large[form].frame && c->k->large[form].seq == m->seq) {
@@ -221,7 +222,8 @@ void channels_grown(struct kernel *k)
 void channels_status(struct kernel *k, const char *state)
 {
     autojson json_t *content = json_pack("{s:s}", "execution_state", state);
-    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "status", "reitosd", NULL, content);
+    autojmsg struct jmsg *m =
+        jmsg_make(JCHAN_IOPUB, "status", jsession_id(&k->header_session), NULL, content);
     list_foreach(it, &k->clients)
     {
         struct client *c = container_of(it, struct client, link);
@@ -307,7 +309,8 @@ static void on_oversize(struct ws *w, void *arg, const void *head, size_t len)
     autojson json_t *content =
         json_pack("{s:s,s:s}", "name", "stderr", "text",
                   "REITOS: a message to the kernel was larger than the limit and was not sent.\n");
-    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "stream", "reitosd", NULL, content);
+    autojmsg struct jmsg *m =
+        jmsg_make(JCHAN_IOPUB, "stream", jsession_id(&c->k->header_session), NULL, content);
     send_message(c, m);
 }
 
@@ -333,7 +336,8 @@ static void on_open(struct ws *w, void *arg)
         state = "starting"; /* see is_turn() */
     if (strcmp(state, "idle") != 0) {
         autojson json_t *content = json_pack("{s:s}", "execution_state", state);
-        autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "status", "reitosd", NULL, content);
+        autojmsg struct jmsg *m =
+            jmsg_make(JCHAN_IOPUB, "status", jsession_id(&c->k->header_session), NULL, content);
         send_message(c, m);
     }
     pump(c);

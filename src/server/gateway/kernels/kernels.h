@@ -12,6 +12,7 @@
 #include "base/sys.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/cluster_ops.h"
+#include "wire/jsession.h"
 
 /* A reitos-shim that kernels are known from. */
 struct host {
@@ -38,6 +39,8 @@ struct kernel {
     int64_t last_activity_us;
     struct list clients; /* struct client of channels.c */
     size_t nclients;
+    /* for the messages that channels.c adds */
+    struct jsession header_session;
     bool unused; /* this daemon started it, and no client has sent it a cell */
     struct {     /* the large message that sockets are busy with, by framing: legacy, v1 */
         uint64_t seq;
