@@ -162,6 +162,10 @@ class Protection:
         self._cause = why
         self._update()
 
+    def note_reported(self, why: str) -> None:
+        """Records that the caller tells the user of this obstacle, so that it gets no second notice."""
+        self._topics.add(topic_of(why))
+
     def _warn_once(self, topic: str, notice: str) -> None:
         if topic not in self._topics and len(self._topics) < NOTICES_MAX:
             self._topics.add(topic)

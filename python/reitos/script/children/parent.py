@@ -201,7 +201,7 @@ class Launch:
         assert service._active is not None
         self.launcher, self.inherited = launcher, inherited  # see sharing.digest_inherited()
         self.name = f"{service._active.execution.key}-{os.urandom(4).hex()}"
-        self.before: OwnSavepoint | Taken = OwnSavepoint("where it started its ranks")
+        self.before: OwnSavepoint | Taken = OwnSavepoint("where it started its ranks", caller_reports=True)
         self.after: OwnSavepoint | Taken = OwnSavepoint("where its ranks had finished")
         self.has_returned = False
         self._is_repeated = False

@@ -34,12 +34,14 @@ class Taken:
 class OwnSavepoint:
     """`is_saved` becomes true once it is durable. Otherwise `obstacle` completes "because"."""
 
-    def __init__(self, place: str) -> None:
+    def __init__(self, place: str, caller_reports: bool = False) -> None:
+        """With `caller_reports`, an obstacle gets no notice other than the caller's."""
         self.place, self.is_saved, self.obstacle = place, False, ""
+        self._caller_reports = caller_reports
         self._iterations = 0
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return (OwnSavepoint, (self.place,)) if self._iterations == 0 else (Taken, ())
+        return (OwnSavepoint, (self.place, self._caller_reports)) if self._iterations == 0 else (Taken, ())
 
     def is_pending(self) -> bool:
         cell = service._active
@@ -53,6 +55,8 @@ class OwnSavepoint:
         if not is_taken and self._iterations <= ITERATIONS:
             cell.watch(library_ready_at=0)
             return True
+        if not is_taken and self._caller_reports:  # tracing goes on, and would report it after the next line
+            cell.protection.note_reported(cell.last_obstacle)
         cell.schedule.requested = self._was_requested
         self.is_saved = is_taken and keeper().flush(STORE_S) and not keeper().store_error
         if is_taken:
