@@ -71,7 +71,7 @@ def test_a_pending_job_is_shown_and_can_be_cancelled(centre):
         nb.run("n = 1")
         request = nb.c.execute_async(f"{GPU}n += 1")
         job = wait_for_notice(nb, pending)[1]
-        assert nb.server.model(nb.kid)["execution_state"] == "busy"
+        wait_until(lambda: nb.server.model(nb.kid)["execution_state"] == "busy", "the model to follow")
         centre.slurm.ask("scancel", job)
         assert f"Slurm job {job} was cancelled" in failure(nb, request)
 

@@ -129,7 +129,7 @@ def test_a_cell_that_gets_no_job_offers_its_savepoint(facility):
     (facility.slurm / "hold").touch()
     cell = nb.c.execute_async(command)
     wait_for_notice(nb, "Waiting for Slurm job 1")
-    assert nb.server.model(nb.kid)["execution_state"] == "busy"
+    wait_until(lambda: nb.server.model(nb.kid)["execution_state"] == "busy", "the model to follow")
     nb.server.api("POST", f"api/kernels/{nb.kid}/interrupt")
     result = nb.collect(cell)
     assert result.status == "aborted"

@@ -37,7 +37,7 @@ def begin(nb, code):
 def test_a_cell_waits_for_cleaner_energy(server):
     a = Notebook(server, "a.ipynb")
     cell = begin(a, "%%reitos deferrable=6h cpu=1\nprint('done')")
-    assert a.server.api("GET", f"api/kernels/{a.kid}").json()["execution_state"] == "busy"
+    wait_until(lambda: a.server.model(a.kid)["execution_state"] == "busy", "the model to follow")
     server.later(5400)
     r = a.collect(cell)
     assert r.status == "ok" and r.text == "done\n"
