@@ -92,13 +92,27 @@ def repeatable_entropy(seed):
             module.randbits = original
 
 
+@contextlib.contextmanager
+def defined_memory(source):
+    """Makes torch.empty() and its kin fill their results, whose garbage can be the same in all plain runs."""
+    torch = sys.modules.get("torch")
+    applies = torch and "empty" in source and not torch.are_deterministic_algorithms_enabled()
+    if applies:
+        torch.use_deterministic_algorithms(True, warn_only=True)
+    try:
+        yield
+    finally:
+        if applies:
+            torch.use_deterministic_algorithms(False)
+
+
 def run_statement(shell, run, source):
     if not run["outputs"]:
         random.seed(0)
         for module, seed in ("numpy.random", "seed"), ("torch", "manual_seed"):
             if module in sys.modules:
                 getattr(sys.modules[module], seed)(0)
-    with captured() as output, repeatable_entropy(len(run["outputs"])):
+    with captured() as output, repeatable_entropy(len(run["outputs"])), defined_memory(source):
         result = shell.run_cell(source, store_history=True)
         if not result.success:
             error = result.error_before_exec or result.error_in_exec
