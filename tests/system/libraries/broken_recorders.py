@@ -36,7 +36,7 @@ def _():
     return Parallel(2, prefer="threads")(delayed(abs)(-i) for i in range(4))
 
 
-@use("accelerate", "pytorch.launcher_calls:part", environment="launchers")
+@use("accelerate", "pytorch.launcher_calls:find_part", environment="launchers")
 def _():
     import accelerate
     calls = []
@@ -49,12 +49,12 @@ def launch_fabric(package):
     return fabric.launch(lambda fabric: fabric.world_size)
 
 
-@use("lightning", "pytorch.launcher_calls:part", environment="launchers")
+@use("lightning", "pytorch.launcher_calls:find_part", environment="launchers")
 def _():
     return launch_fabric("lightning.fabric")
 
 
-@use("pytorch_lightning", "pytorch.launcher_calls:part", environment="launchers")
+@use("pytorch_lightning", "pytorch.launcher_calls:find_part", environment="launchers")
 def _():
     importlib.import_module("pytorch_lightning")
     return launch_fabric("lightning_fabric")
@@ -293,7 +293,7 @@ def fail(*args, **named):
 
 
 class BrokenTable:
-    __getattr__ = __setitem__ = __contains__ = fail
+    __call__ = __getattr__ = __setitem__ = __contains__ = fail
 
 
 @contextlib.contextmanager
