@@ -611,7 +611,7 @@ paths:
     get:
       summary: "List cluster nodes, this one first; empty without --nodes"
       responses:
-        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time, under_replicated (kernels), instructions (of the CPU), metadata_reason (why etcd is unusable), heartbeat_timeout (peers only)"}
+        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time, under_replicated (kernels), migrating_to (true for each node that a kernel is leaving for), instructions (of the CPU), metadata_reason (why etcd is unusable), heartbeat_timeout (peers only)"}
   /reitos/api/nodes/{name}:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}

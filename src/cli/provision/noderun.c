@@ -188,6 +188,9 @@ static int look(const struct noderun *n, struct view *ret)
             ret->draining = json_get_bool(load, "draining", 0);
         } else if (json_get_bool(node, "up", 0)) {
             ret->others++;
+            const json_t *destinations = json_object_get(load, "migrating_to");
+            if (is_on_demand(n->c) && json_get_bool(destinations, n->name, 0))
+                ret->idle_s = 0; /* a kernel is still saving its state there */
             ret->open +=
                 !json_get_bool(load, "draining", 0) && !json_get_bool(load, "on_demand", 0);
         }

@@ -195,12 +195,15 @@ static json_t *load(void *arg)
     struct cluster *c = arg;
     json_int_t kernels = 0, busy = 0, under_replicated = 0;
     int64_t used_us = c->gw->started_us; /* when a kernel here did something */
+    json_t *destinations = json_object();
     list_foreach(it, kernels_list(c->gw))
     {
         const struct kernel *k = container_of(it, struct kernel, link);
         if (k->host->name)
             continue;
         kernels++;
+        if (k->destination)
+            json_object_set_new(destinations, k->destination->name, json_true());
         under_replicated += k->under_replicated;
         busy += !strcmp(kernel_state(k), "busy");
         used_us = k->last_activity_us > used_us ? k->last_activity_us : used_us;
@@ -210,6 +213,7 @@ static json_t *load(void *arg)
                           (json_int_t)sysconf(_SC_NPROCESSORS_ONLN), "draining", c->gw->draining,
                           "free", room_free_now(c->room), "has", room_has(c->room));
     json_object_set_new(l, "under_replicated", json_integer(under_replicated));
+    json_object_set_new(l, "migrating_to", destinations);
     json_object_set_new(l, "instructions", json_string(cell_target_instructions()));
     if (c->gw->conf->node_on_demand) {
         json_object_set_new(l, "on_demand", json_true());

@@ -43,8 +43,10 @@ static void move_end(struct move *m, const struct err *e)
     struct kernel *k = kernels_find(m->gw, m->kid);
     if (e && m->begun && k && k->leaving && !m->gw->ending)
         kernel_cancel_move(k, m->unanswered, m->cell ? e->msg : NULL);
-    if (k && m->begun)
+    if (k && m->begun) {
+        k->destination = NULL;
         cell_target_settle(k);
+    }
     if (m->cb)
         m->cb(m->arg, m->kid, e);
     else if (e)
@@ -180,6 +182,7 @@ void move_kernel(struct kernel *k, const char *to, int64_t deadline_s, moved_cb 
     }
     m->to = to ? xstrdup(to) : NULL;
     m->begun = k->leaving = 1;
+    k->destination = to ? h : NULL;
     shimc_call(gw->shim, json_pack("{s:s,s:s}", "op", "leave", "k", k->id), (int)deadline_s * 1000,
                on_left, m);
 }

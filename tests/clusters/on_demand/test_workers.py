@@ -10,7 +10,7 @@ import pytest
 from long_cells import CUES
 from on_demand import Facility
 from slurm_server import GPU, failure, wait_for_notice
-from waiting import DEADLINE, scaled, wait_until
+from waiting import DEADLINE, assert_holds, scaled, wait_until
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -75,6 +75,23 @@ class Waking:
 rows = [Waking(), *({"n": n} for n in range(20_000))]
 """)
     assert nb.run(f"{GPU}print(len(rows), {JOB})", timeout=DEADLINE).text == "20001 1\n"
+
+
+@pytest.mark.extended
+def test_a_job_waits_for_a_kernel_that_is_slow_to_leave(facility):
+    (facility.slurm / "hold").touch()
+    server = facility.serve("--idle", "2s")
+    nb = server.open()
+    pid = int(nb.text("import os; print(os.getpid())"))
+    request = nb.c.execute_async(f"{GPU}print({JOB})")
+    wait_for_notice(nb, "Waiting for Slurm job 1")
+    os.kill(pid, signal.SIGSTOP)
+    (facility.slurm / "hold").unlink()
+    wait_for_notice(nb, "Migrating the kernel to slurm-1")
+    assert_holds(lambda: facility.jobs() == ["1"], "the first job waits", 20)  # unused, it ends after 16 s
+    os.kill(pid, signal.SIGCONT)
+    assert nb.collect(request).text == "1\n"
+    wait_until(lambda: not facility.jobs(), "the idle job to end")
 
 
 @pytest.mark.extended

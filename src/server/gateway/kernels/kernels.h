@@ -74,6 +74,8 @@ struct kernel {
     bool queries_owner;
     const struct host *claims; /* cluster/cell_target.c: it is about to use resources there */
     int64_t claims_until_us;   /* monotonic */
+    /* cluster/move.c: the node that its migration has named, while that lasts; or NULL */
+    const struct host *destination;
 };
 
 extern const struct shimc_ops kernels_shim_ops; /* `arg` is the struct host */
