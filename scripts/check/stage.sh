@@ -6,7 +6,6 @@ set -eu
 . scripts/check/ledger.sh
 export REITOS_BROKER=none # tests must not join the host's own broker
 export REITOS_CONTAINER_NOTICE=off # they may run in a container
-export REITOS_PROTECTION_CHECKS=off # their cost and notices depend on the load
 export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in another folder
 
 other_pythons="3.10 3.12 3.13 3.14 3.15"

@@ -26,7 +26,6 @@ class Cli:
                     if k == "REITOS_ZYGOTE_WAIT" or not k.startswith(("REITOS_", "JUPYTER_", "JPY_", "XDG_"))}
         self.env["REITOS_BROKER"] = "none"  # not the host's own
         self.env["REITOS_CONTAINER_NOTICE"] = "off"  # the tests may run in a container
-        self.env["REITOS_PROTECTION_CHECKS"] = "off"  # their cost and notices depend on the load
         self.env.update(HOME=str(self.home), IPYTHONDIR=str(self.home / "ipython"),
                         REITOS_DATA=str(self.data), REITOS_PYTHON=str(PYTHON), REITOS_SPARES="0",
                         REITOS_PRELOAD="json",  # pandas would double the start-up time

@@ -104,7 +104,6 @@ class Daemon:
             del self.env[key]
         self.env["REITOS_BROKER"] = "none"  # not the host's own
         self.env["REITOS_CONTAINER_NOTICE"] = "off"  # the tests may run in a container
-        self.env["REITOS_PROTECTION_CHECKS"] = "off"  # their cost and notices depend on the load
         for key, value in (env or {}).items():
             if value is None:
                 self.env.pop(key, None)

@@ -48,8 +48,7 @@ class Facility:
                     or not name.startswith(("REITOS_", "JUPYTER", "XDG_", "SLURM_"))}
         self.env.update(HOME=str(self.home), MOCK_SLURM=str(self.slurm), REITOS_PYTHON=str(PYTHON),
                         PATH=f"{self.slurm}:{BUILD}:{os.environ['PATH']}", REITOS_BROKER="none",
-                        REITOS_CONTAINER_NOTICE="off", REITOS_PROTECTION_CHECKS="off",
-                        REITOS_SPARES="0", REITOS_PRELOAD="")
+                        REITOS_CONTAINER_NOTICE="off", REITOS_SPARES="0", REITOS_PRELOAD="")
 
     def folder(self, name):
         (self.top / name).mkdir(exist_ok=True)

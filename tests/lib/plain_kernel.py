@@ -29,8 +29,7 @@ class Machine:
         self.env = {name: value for name, value in os.environ.items()
                     if not name.startswith(("REITOS_", "JPY_", "XDG_"))}
         self.env.update(HOME=str(self.home), PYTHONPATH=f"{BUILD}/python:{Path(__file__).parent}",
-                        REITOS_STATE_AUTOSAVE=str(NEVER), REITOS_BROKER="none", REITOS_CONTAINER_NOTICE="off",
-                        REITOS_PROTECTION_CHECKS="off")
+                        REITOS_STATE_AUTOSAVE=str(NEVER), REITOS_BROKER="none", REITOS_CONTAINER_NOTICE="off")
         self._make_folders()
 
     def _make_folders(self):

@@ -21,7 +21,6 @@ from waiting import TIME_SCALE, scaled
 sys.dont_write_bytecode = False  # each worker of each stage would otherwise compile every test file again
 os.environ["REITOS_BROKER"] = "none"  # tests must not join the host's own broker
 os.environ["REITOS_CONTAINER_NOTICE"] = "off"  # they may run in a container
-os.environ["REITOS_PROTECTION_CHECKS"] = "off"  # they cost CPU time, and their notices depend on the load
 os.environ.setdefault("REITOS_ZYGOTE_WAIT", "1")  # whether a kernel is forked must not depend on timing
 os.environ["SHELL"] = "/bin/bash"  # terminals must not depend on the login shell of whoever runs the tests
 

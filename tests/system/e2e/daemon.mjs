@@ -28,8 +28,7 @@ export class Daemon {
   }
 
   environment() {
-    return { ...process.env, REITOS_BROKER: 'none', REITOS_CONTAINER_NOTICE: 'off',
-      REITOS_PROTECTION_CHECKS: 'off', ...this.env,
+    return { ...process.env, REITOS_BROKER: 'none', REITOS_CONTAINER_NOTICE: 'off', ...this.env,
       HOME: this.home, JUPYTER_DATA_DIR: join(this.home, 'jupyter'),
       JUPYTER_CONFIG_DIR: join(this.home, 'config'), IPYTHONDIR: join(this.home, 'ipython'),
       XDG_CONFIG_HOME: join(this.home, 'xdg'), MPLCONFIGDIR: join(this.home, 'mpl') };

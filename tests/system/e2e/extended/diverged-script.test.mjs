@@ -18,7 +18,6 @@ async function readPoints(run) {
 
 test('a diverged script continues from its last good savepoint with a lower rate', async context => {
   const daemon = new Daemon();
-  daemon.env = { REITOS_PROTECTION_CHECKS: undefined };
   await daemon.start('--preload', '');
   const source = divergingScript({ goodEpochs: GOOD_EPOCHS, stepsPerEpoch: 20, wait: 'time.sleep(0.5)' });
   const script = startScript(daemon, 'train.py', source, '--lr', '0.1');
