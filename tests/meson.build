@@ -10,6 +10,9 @@ shared_module('network_fs', 'lib/doubles/network_fs.c', name_prefix: '', depende
 # Simulates a system that denies a call.
 shared_module('denied_call', 'lib/doubles/denied_call.c', name_prefix: '',
   c_args: '-fno-sanitize=all', link_args: '-fno-sanitize=all', override_options: ['b_sanitize=none'])
+# Simulates an older Landlock, and systems without it.
+shared_module('older_isolation', 'lib/older_isolation.c', name_prefix: '', dependencies: dependency('dl'),
+  c_args: '-fno-sanitize=all', link_args: '-fno-sanitize=all', override_options: ['b_sanitize=none'])
 # Simulates 64 KiB pages.
 shared_module('large_pages', 'lib/doubles/large_pages.c', name_prefix: '', dependencies: dependency('dl'),
   c_args: '-fno-sanitize=all', link_args: '-fno-sanitize=all', override_options: ['b_sanitize=none'])

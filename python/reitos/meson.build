@@ -94,6 +94,7 @@ subdir('script')
 subdir('stale')
 subdir('state')
 subdir('doctor')
+subdir('isolation')
 
 # The tools' packages join the copy. A stamp stands for the files, because Meson cannot declare an
 # output in another folder.

@@ -138,6 +138,7 @@ PYTHON_ALLOWED = {
     "modules": "",  # entry points and small helpers, which may import any package of the core
     "patches": "modules",
     "resources": "modules",
+    "isolation": "modules",
     "pool": "modules",
     "state/common": "modules analysis",
     "state/pytorch": "modules state/common",
@@ -148,7 +149,7 @@ PYTHON_ALLOWED = {
     "state/daemon": "modules state/common",
     "state/saving": f"modules analysis {STATE_BASE}",
     "state/restoring": f"modules analysis {STATE_BASE} state/saving",
-    "state/idling": f"modules {STATE_BASE} state/saving state/restoring",
+    "state/idling": f"modules isolation {STATE_BASE} state/saving state/restoring",
     "state": f"modules {STATE_BASE} state/saving state/restoring",
     "autosave/files": f"modules {STATE_BASE}",
     "autosave/checks": f"modules {STATE_BASE} autosave/files",
@@ -161,8 +162,8 @@ PYTHON_ALLOWED = {
                 "autosave/checks autosave/clocks autosave/inputs autosave/planning state/idling",
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/setup": f"modules analysis launch {STATE_BASE} state/saving state/restoring state/idling "
-                      "autosave",
-    "autosave/rehearsal": f"modules {STATE_BASE} state/saving state/restoring state/idling autosave",
+                      "isolation autosave",
+    "autosave/rehearsal": f"modules isolation {STATE_BASE} state/saving state/restoring state/idling autosave",
     "autosave/status": f"modules {STATE_BASE} autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",
@@ -187,7 +188,7 @@ PYTHON_ALLOWED = {
     "tuning": "modules state contexts",
     "trace": "modules",
     "trace/startup": "modules trace",
-    "doctor": "modules state autosave kernel",
+    "doctor": "modules isolation state autosave kernel",
     "missed_output": "modules",
     "protection": "modules doctor",
 }

@@ -14,6 +14,7 @@ from jupyter_core.paths import jupyter_path
 from reitos import adapters
 
 from .child import ProbeError, unwind_with_parent
+from .isolation import check_isolation
 from .kernel_trial import require_known_command
 from .patch_list import read_declarations
 from .server import Server
@@ -102,4 +103,5 @@ def main() -> None:
     report("kernelspec", check_kernelspec())
     report("jupyterlab", check_jupyterlab())
     report("patches", check_patches())
+    report("isolation", check_isolation(int(sys.argv[1])))
     report("recovery", check_recovery(int(sys.argv[1])))

@@ -1,5 +1,5 @@
 doctor_files = files('__init__.py', 'assumptions.py', 'child.py', 'driver.py', 'gpu.py',
-  'handovers.py', 'in_kernel.py', 'installation.py', 'kernel_trial.py',
+  'handovers.py', 'in_kernel.py', 'installation.py', 'isolation.py', 'kernel_trial.py',
   'measurements.py',
   'patch_list.py', 'probes.py', 'pytorch.py', 'ranks.py', 'report.py',
   'saving.py', 'scheduler.py', 'server.py', 'session.py', 'workloads.py')

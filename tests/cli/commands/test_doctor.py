@@ -8,6 +8,7 @@ import pytest
 from cli import BUILD, Cli
 from cuda_double import ML_PYTHON
 from doctor_command import attach_gpus, doctor
+from older_isolation import simulate
 from waiting import wait_until
 
 SAVING = ("device", "training", "digest", "speed", "expandable", "async", "compile", "graph", "quantized",
@@ -24,7 +25,7 @@ def cli():
 def test_installation(cli):
     assert {name: check["status"] for name, check in doctor(cli).items()} == {
         "installation": "ok", "data": "ok", "python": "ok", "kernelspec": "warning", "jupyterlab": "ok",
-        "patches": "ok", "recovery": "ok"}
+        "patches": "ok", "isolation": "ok", "recovery": "ok"}
     assert not cli.data.exists()
     cli.data.write_text("")
     checks = doctor(cli, "--python", cli.work / "absent", rc=1)
@@ -35,6 +36,19 @@ def test_installation(cli):
     alone = subprocess.run([shutil.copy(BUILD / "reitos", cli.work), "doctor", "--gpu"], env=cli.env,
                            cwd=cli.work, capture_output=True, text=True)
     assert alone.returncode == 1 and "cannot find reitosd, reitos-shim" in alone.stdout
+
+
+@pytest.mark.parametrize("system, status, words", [
+    ((0, "namespaces"), "warning", "never step aside; a plan runs the set-up again only with"),
+    pytest.param((0,), "warning", "a user namespace and a seccomp filter: plans and trials start no programs",
+                 marks=pytest.mark.extended),
+    pytest.param((4, "seccomp"), "warning", "can reach servers", marks=pytest.mark.extended),
+    pytest.param((1,), "ok", "Landlock 1 and a seccomp filter", marks=pytest.mark.extended)])
+def test_simulated_isolation_is_reported_with_its_consequences(cli, system, status, words):
+    cli.env.update(simulate(*system))
+    check = doctor(cli)["isolation"]
+    assert check["status"] == status and words in check["message"]
+    assert check["details"]["landlock"] == system[0]
 
 
 def test_an_unprotected_default_kernel_is_named(cli):

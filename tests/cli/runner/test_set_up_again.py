@@ -2,12 +2,14 @@
 
 import json
 import os
+import select
 import signal
 import socket
 
 import pytest
 from cli import REPO, Cli
 from long_cells import CUES, install_cues
+from older_isolation import each_version, simulate
 from waiting import DEADLINE, wait_until
 
 RUN = "run", "train.py", "--resume"
@@ -138,16 +140,56 @@ def test_library_wide_option_gets_its_new_value_or_is_named(project):
     assert project.finish("apply", "4").out.endswith("\n0.3333\n")
 
 
-# Simulates a system with neither Landlock nor user namespaces, in the process that loads this module.
-OLD_SYSTEM = """from reitos.autosave.setup import pair
-pair.START = pair.START.replace(
-    "scratch.main", "scratch.sandbox.apply_landlock = scratch.read_only.apply = lambda *_: False; scratch.main")
+REGISTERS_AND_MOVES = """
+import contextlib, ctypes, os, pathlib, struct, subprocess, tempfile
+with contextlib.suppress(PermissionError):
+    subprocess.run(["bash", "-c", "echo new >/dev/tcp/127.0.0.1/PORT"], capture_output=True)
+with contextlib.suppress(PermissionError):
+    os.waitpid(os.posix_spawnp("bash", ["bash", "-c", "echo new >/dev/tcp/127.0.0.1/PORT"], os.environ), 0)
+if NATIVE:
+    address = struct.pack("H", 2) + struct.pack("!H4B8x", PORT, 127, 0, 0, 1)
+    ctypes.CDLL(None).connect(ctypes.CDLL(None).socket(2, 1, 0), address, len(address))
+os.makedirs("out/inner", exist_ok=True)
+pathlib.Path("size.part").write_text("64 and more")
+pathlib.Path("size.part").replace("out/size")
+os.truncate("out/size", 2)
+os.link("out/size", "out/inner/size")
+with tempfile.TemporaryDirectory() as temporary:
+    os.mkdir(temporary + "/inner")
+    pathlib.Path(temporary, "a").write_text(pathlib.Path("out/inner/size").read_text())
+    os.rename(temporary + "/a", temporary + "/inner/a")
+    batches = Batches(int(pathlib.Path(temporary, "inner/a").read_text()) // 1)
+os.remove("out/inner/size")
 """
 
 
+def check_plan_leaves_no_trace(project, system, connects_natively):
+    project.cli.env.update(system)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        script = REGISTERS_AND_MOVES.replace("PORT", str(server.getsockname()[1]))
+        project.start(CLASSES + script.replace("NATIVE", str(connects_natively)) + LOOP)
+        for _ in range(2 + connects_natively):
+            server.accept()[0].close()
+        project.edit("// 1", "// 2")
+        before = project.files()
+        plan = project.plan()
+        assert "the set-up" not in plan and "batches.size" in plan, plan
+        assert project.files() == before
+        assert select.select([server], [], [], 0)[0] == []
+
+
+@pytest.mark.parametrize("version", each_version(1))
+def test_plan_moves_files_and_reaches_no_server_on_simulated_landlock(project, version):
+    check_plan_leaves_no_trace(project, simulate(version), connects_natively=True)
+
+
+def test_plan_starts_no_program_on_a_simulated_system_without_seccomp(project):
+    check_plan_leaves_no_trace(project, simulate(3, "seccomp"), connects_natively=False)
+
+
 def test_set_up_runs_without_isolation_only_on_request(project):
-    (project.cli.home / "site-packages/old_system.py").write_text(OLD_SYSTEM)
-    project.start(CLASSES + "import old_system\nbatches = Batches(64)" + LOOP)
+    project.cli.env.update(simulate(0, "namespaces"))
+    project.start(CLASSES + "batches = Batches(64)" + LOOP)
     project.edit("64", "32")
     line = project.plan()["the set-up"]
     assert line.startswith("refused") and "set-up-unprotected" in line

@@ -2,7 +2,9 @@
 
 import json
 import re
-import subprocess
+import select
+import socket
+import struct
 from contextlib import closing
 from pathlib import Path
 
@@ -10,6 +12,7 @@ import pytest
 from cli import PYTHON, Cli
 from jupyter_ws import Result
 from long_cells import LongCellNotebook, start_daemon
+from older_isolation import each_version, simulate
 from waiting import scaled, wait_until
 
 REPO = Path(__file__).resolve().parents[3]
@@ -207,31 +210,27 @@ def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
     assert verdict["why"]["code"] in ("check-inconclusive", "check-died")
 
 
-# A double for a Linux that lacks some kinds of sandbox.
-WITHOUT_SANDBOX = """import sys
-def remove(event, args):
-    if event == "os.putenv" and (loading := sys.modules.get("reitos.autosave.rehearsal.loading")):
-        loading.sandbox.apply_landlock = lambda folder: False
-        if not {has_namespaces}:
-            loading.read_only.apply = lambda folder: False
-sys.addaudithook(remove)
-"""
+def rehearse_native_code(cli, system):
+    """Returns the verdict on a value whose loading empties and removes a file, and connects to a server."""
+    cli.env.update(system)
+    (cli.work / "kept").write_text("kept")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = struct.pack("H", 2) + struct.pack("!H4B8x", server.getsockname()[1], 127, 0, 0, 1)
+        code = ("import ctypes; c = ctypes.CDLL(None); c.truncate(b'kept', None); c.unlink(b'kept'); "
+                f"c.connect(c.socket(2, 1, 0), {address}, 16)")
+        [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
+        assert select.select([server], [], [], 0)[0] == []
+    assert (cli.work / "kept").read_text() == "kept"
+    return verdict
 
 
-@pytest.mark.parametrize("has_namespaces", [True, False])
-def test_native_code_changes_no_file_without_landlock(cli, has_namespaces):
-    if has_namespaces and subprocess.run(["unshare", "-Urm", "true"], check=False).returncode:
-        pytest.skip("this system forbids user namespaces")
-    double = WITHOUT_SANDBOX.format(has_namespaces=has_namespaces)
-    (cli.home / "site-packages/sitecustomize.py").write_text(double)
-    (cli.work / "kept").touch()
-    code = "import ctypes; ctypes.CDLL(None).unlink(b'kept')"
-    [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
-    assert (cli.work / "kept").exists()
-    if has_namespaces:
-        assert verdict["state"] == "checked"
-    else:
-        assert verdict["why"]["code"] == "check-lacks-sandbox"
+@pytest.mark.parametrize("version", each_version(0, 2))
+def test_native_code_changes_nothing_on_simulated_landlock(cli, version):
+    assert rehearse_native_code(cli, simulate(version))["state"] == "checked"
+
+
+def test_no_rehearsal_on_a_simulated_system_that_cannot_protect_files(cli):
+    assert rehearse_native_code(cli, simulate(0, "namespaces"))["why"]["code"] == "check-lacks-sandbox"
 
 
 def test_a_local_variable_that_does_not_load_is_a_failure(cli):

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from cli import REPO
 from cuda_double import ML_PYTHON
+from older_isolation import simulate
 from waiting import scaled
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(900)]
@@ -21,7 +22,6 @@ from reitos.autosave.setup.route import Route, Step
 from reitos.state.process import ambient
 from reitos.wording.losses import code_of
 
-pair.START = pair.START.replace("scratch.main", os.environ["SIMULATION"] + "\\nscratch.main")
 text = sys.argv[1] + "\\nfor _ in range(1): pass"
 loop = len(ast.parse(text).body)
 route = Route([Step("<module>", "", ("next item", loop))], loop)
@@ -102,9 +102,9 @@ while True:
 """
 
 
-def run_pair(folder, script, *preload, simulation=""):
+def run_pair(folder, script, *preload, system=None):
     env = {**os.environ, "PYTHONPATH": str(REPO / "build/python"), "HF_HOME": str(folder / "cache"),
-           "SIMULATION": simulation}
+           **(system or {})}
     done = subprocess.run([ML_PYTHON, "-c", DRIVER, script, *preload], cwd=folder, env=env, text=True,
                           stdout=subprocess.PIPE, timeout=scaled(800), check=True)
     assert not list(folder.iterdir())
@@ -157,8 +157,6 @@ def test_library_options_become_exactly_those_of_the_edited_set_up():
                    timeout=scaled(300), check=True)
 
 
-NO_LANDLOCK = "scratch.sandbox.apply_landlock = lambda *_: False\n"  # these simulate older systems
-NO_NAMESPACES = "scratch.read_only.apply = lambda _: False\n"
 NATIVE_WRITER = """
 import ctypes, multiprocessing
 ctypes.CDLL(None).creat(b"native", 0o600)
@@ -168,11 +166,9 @@ multiprocessing.Lock()
 
 
 def test_native_code_writes_nothing_without_landlock(tmp_path):
-    if subprocess.run(["unshare", "--map-root-user", "--mount", "true"], check=False).returncode:
-        pytest.skip("this system forbids user namespaces")
-    assert run_pair(tmp_path, NATIVE_WRITER, simulation=NO_LANDLOCK) == "differences: []"
+    assert run_pair(tmp_path, NATIVE_WRITER, system=simulate(0)) == "differences: []"
 
 
 def test_set_up_does_not_start_without_any_protection(tmp_path):
-    said = run_pair(tmp_path, NATIVE_WRITER, simulation=NO_LANDLOCK + NO_NAMESPACES)
+    said = run_pair(tmp_path, NATIVE_WRITER, system=simulate(0, "namespaces"))
     assert said.startswith("set-up-unprotected"), said

@@ -1,11 +1,14 @@
 """A kernel exits voluntarily only if a trial restore gives the same variables."""
 
+import select
+import socket
 import time
 from pathlib import Path
 
 import pytest
 from daemon import VENV, Daemon
 from idle_notebook import Sleeper
+from older_isolation import each_version, simulate
 from variations import quick_and_extended
 from waiting import wait_until
 
@@ -96,6 +99,33 @@ with contextlib.suppress(OSError):
     assert sorted(folder.rglob("*")) == before
     assert (folder / "runs/log.txt").read_text().startswith(f"{pid} ")
     assert not nb.file("trial").exists()
+
+
+NATIVE = """
+import ctypes, os, struct
+if os.environ.get("JAX_PLATFORMS") == "cpu":  # in the trial
+    libc = ctypes.CDLL(None)
+    libc.truncate({kept!r}, None)
+    libc.unlink({kept!r})
+    libc.connect(libc.socket(2, 1, 0), struct.pack("H", 2) + struct.pack("!H4B8x", {port}, 127, 0, 0, 1), 16)
+    if {runs_programs}:
+        os.system("bash -c 'echo x >/dev/tcp/127.0.0.1/{port}'")
+"""
+
+
+@pytest.mark.parametrize("version", each_version(0))
+def test_native_code_of_a_trial_changes_nothing_on_simulated_landlock(daemon_factory, tmp_path, version):
+    kept = tmp_path / "kept"
+    kept.write_text("kept")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        (tmp_path / "native.py").write_text(
+            NATIVE.format(kept=bytes(kept), port=server.getsockname()[1], runs_programs=version > 0))
+        env = {"PYTHONPATH": str(tmp_path), **simulate(version)}
+        nb = Sleeper(daemon_factory(python=str(VENV / "bin/python"), sleep_after=1, env=env), "a.ipynb")
+        nb.run("import native")
+        nb.sleeps()
+        assert select.select([server], [], [], 0)[0] == []
+    assert kept.read_text() == "kept"
 
 
 def test_trial_sees_no_gpu_and_a_cell_cancels_it(nb):

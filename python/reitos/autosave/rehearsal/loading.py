@@ -24,7 +24,7 @@ from reitos.autosave.needs import Needs
 from reitos.autosave.position import Resumption
 from reitos.autosave.rehearsal.blame import Blame
 from reitos.autosave.rehearsal.job import Job, StartKernel
-from reitos.autosave.setup import devices, offline, read_only, tensorflow_files
+from reitos.autosave.setup import devices, offline, tensorflow_files
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.overlay import Overlay
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
@@ -34,6 +34,7 @@ from reitos.state.common.record import text_of
 from reitos.state.common.reflection import class_name
 from reitos.state.common.restored import RUNNING_CELL, missing_of
 from reitos.state.idling import sandbox, scratch
+from reitos.isolation.confinement import confine
 from reitos.state.objects import findings, open_files, restored_threads
 from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import image_loader
@@ -54,10 +55,10 @@ def _isolate(job: Job) -> bool:
     secret_values.begin()  # the sandbox cannot reach the shim's files
     native_files.is_trial = True
     devices.hide()
-    has_landlock = sandbox.apply_landlock(job.folder)
-    if not has_landlock and not read_only.apply(job.folder):
+    enforced = confine(job.folder)
+    if not enforced.protects_files:
         return False
-    offline.install(job.folder, has_landlock)
+    offline.install(job.folder, enforced)
     files = FileCalls(Overlay(job.folder, os.path.join(job.folder, "upper")))
     files.install()
     tensorflow_files.install(files)

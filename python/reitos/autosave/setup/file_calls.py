@@ -11,6 +11,7 @@ import contextlib
 import errno
 import functools
 import importlib.machinery
+import inspect
 import io
 import os
 import pathlib
@@ -227,6 +228,8 @@ class FileCalls:
 
     def install(self) -> None:
         wrappers = {id(wrapper.__wrapped__): wrapper for wrapper in self._wrappers()}
+        # A module may hold a function from before reitos.isolation has replaced it.
+        wrappers |= {id(inspect.unwrap(wrapper)): wrapper for wrapper in wrappers.values()}
         for name, module in list(sys.modules.items()):
             if name in ("posix", "_io"):  # the import system uses them
                 continue

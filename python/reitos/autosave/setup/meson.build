@@ -29,7 +29,6 @@ setup_files = files(
   'overlay.py',
   'pair.py',
   'program.py',
-  'read_only.py',
   'rerun.py',
   'route.py',
   'runners.py',

@@ -2,7 +2,8 @@
 
 Libraries are put into their offline modes, so that they succeed from their caches. Any other connection fails
 as without a network, and a datagram is dropped. A program whose output nobody reads, such as `wget`, is not
-started, and appears to succeed. Others run only under Landlock, which keeps them from writing and connecting.
+started, and appears to succeed. Others run only where Linux keeps them from writing, connecting and signalling
+(reitos.isolation).
 """
 
 from __future__ import annotations
@@ -18,12 +19,14 @@ from typing import Any
 
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
+from reitos.isolation.confinement import Enforced
 
 VARIABLES = {"HF_HUB_OFFLINE": "1", "HF_DATASETS_OFFLINE": "1", "HF_EVALUATE_OFFLINE": "1",
              "TRANSFORMERS_OFFLINE": "1", "WANDB_MODE": "disabled", "WANDB_ERROR_REPORTING": "false",
              "COMET_START_ONLINE": "0", "NEPTUNE_MODE": "debug", "CLEARML_OFFLINE_MODE": "1",
              "MLFLOW_ALLOW_FILE_STORE": "true", "MLFLOW_DISABLE_TELEMETRY": "true", "MPLBACKEND": "agg"}
 LOGINS = {"wandb": ["login"], "huggingface_hub._login": ["login", "notebook_login", "interpreter_login"]}
+NO_COMMAND = "exit 0"  # runs in place of a skipped program
 
 OFFLINE = Patch("subprocess.Popen, os.system, socket.sendto, trackers' logins and stores; an audit hook",
                 "Only while a set-up runs again: keeps it from contacting anything.")
@@ -61,7 +64,7 @@ def _keep_mlflow_local(folder: str, utils: Any) -> None:
         OFFLINE.install(utils._tracking_store_registry.register, scheme, open_store)
 
 
-def _skip_programs(has_landlock: bool) -> None:
+def _skip_programs(enforced: Enforced) -> None:
     start = subprocess.Popen.__init__
     signature = inspect.signature(start)
 
@@ -70,8 +73,8 @@ def _skip_programs(has_landlock: bool) -> None:
         call = signature.bind(*args, **named)
         if call.arguments.get("stdout") != subprocess.PIPE:
             _skip(call.arguments["args"])
-            call.arguments.update(args="exit 0", shell=True, executable=None, cwd=None)
-        elif not has_landlock:
+            call.arguments.update(args=NO_COMMAND, shell=True, executable=None, cwd=None)
+        elif not enforced.confines_programs:
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(call.arguments["args"]))
         call.arguments["start_new_session"] = False  # it must end with the others
         start(*call.args, **call.kwargs)
@@ -80,21 +83,19 @@ def _skip_programs(has_landlock: bool) -> None:
     OFFLINE.replace(os, "system", _skip)
 
 
-def _audit(folder: str, event: str, args: tuple[Any, ...]) -> None:
-    """Denies connections and signals, except to workers, which share `folder` and this session."""
-    if event in ("socket.connect", "socket.sendto", "socket.sendmsg"):
-        if args[1] is not None and not str(args[1]).startswith((folder, "\0listener-")):
-            raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
-    elif event in ("socket.getaddrinfo", "socket.gethostbyname"):
+def _audit(enforced: Enforced, event: str, args: tuple[Any, ...]) -> None:
+    """Denies looking up other hosts, and starting programs in other ways than through Popen."""
+    if event in ("socket.getaddrinfo", "socket.gethostbyname"):
         if args[0] not in (None, "", "localhost", "127.0.0.1", os.uname().nodename):
             raise socket.gaierror(socket.EAI_NONAME, os.strerror(errno.ENETUNREACH))
-    elif event in ("os.kill", "os.killpg", "os.exec"):
-        if event != "os.kill" or (args[1] and os.getsid(args[0]) != os.getsid(0)):
-            raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+    elif event == "os.exec":
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+    elif event == "os.posix_spawn" and not enforced.confines_programs and args[1][-1] != NO_COMMAND:
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), args[0])
 
 
-def install(folder: str, has_landlock: bool) -> None:
-    """Cuts this process off for good. `folder` is its temporary folder."""
+def install(folder: str, enforced: Enforced) -> None:
+    """Cuts this process off for good, after confine(). `folder` is its temporary folder."""
     os.environ.update(VARIABLES)
     import_hooks.when_imported("wandb", _disable_wandb)
     import_hooks.when_imported("transformers.trainer", _skip_repository)
@@ -102,6 +103,6 @@ def install(folder: str, has_landlock: bool) -> None:
         import_hooks.when_imported(module, _skip_logins)
     import_hooks.when_imported("mlflow.tracking._tracking_service.utils",
                                functools.partial(_keep_mlflow_local, folder))
-    _skip_programs(has_landlock)
+    _skip_programs(enforced)
     OFFLINE.replace(socket.socket, "sendto", lambda self, data, *rest: len(data))
-    OFFLINE.install(sys.addaudithook, functools.partial(_audit, folder))
+    OFFLINE.install(sys.addaudithook, functools.partial(_audit, enforced))

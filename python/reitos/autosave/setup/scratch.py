@@ -23,7 +23,7 @@ import signal
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from reitos.autosave.setup import devices, job, offline, read_only, session, tensorflow_files
+from reitos.autosave.setup import devices, job, offline, session, tensorflow_files
 from reitos.autosave.setup.file_calls import FileCalls
 from reitos.autosave.setup.job import Outcome
 from reitos.autosave.setup.limits import Limits
@@ -35,8 +35,8 @@ from reitos.autosave.setup.side_run import SideRun, Surroundings
 from reitos.patches.patching import Patch
 from reitos.state.common import native_files
 from reitos.state.common.record import text_of
-from reitos.state.idling import sandbox
 from reitos.state.idling.scratch import PR_SET_PDEATHSIG, yield_to_the_kernel
+from reitos.isolation.confinement import confine
 from reitos.state.process import secret_values
 from reitos.wording.losses import code_of
 from reitos.wording.messages import from_record, message, to_record
@@ -59,10 +59,10 @@ class Supervisor:
         native_files.is_trial = True
         os.environ["TMPDIR"] = self._files
         devices.hide()
-        has_landlock = sandbox.apply_landlock(around.folder, sandbox.CONNECT_TCP)
-        if not has_landlock and around.work.needs_protection and not read_only.apply(around.folder):
+        enforced = confine(around.folder, may_listen=True)
+        if around.work.needs_protection and not enforced.protects_files:
             raise SetUpFailed(message("set-up-unprotected"))
-        offline.install(self._files, has_landlock)
+        offline.install(self._files, enforced)
         around.files.install()
         tensorflow_files.install(around.files)
         around.noise.install()

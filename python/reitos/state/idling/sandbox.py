@@ -2,31 +2,26 @@
 
 Restoring imports the user's modules and runs their unpickling code, which may write logs, delete temporary
 files or connect to servers. Files that Python opens for writing are redirected into the folder, so that such
-code still succeeds. Other changes raise PermissionError. Landlock (Linux 5.13) extends this to native code and
+code still succeeds. Other changes raise PermissionError. reitos.isolation extends this to native code and
 child processes. This guards against accidents, not against hostile code.
 """
 
 from __future__ import annotations
 
 import builtins
-import ctypes
 import errno
 import functools
 import io
 import os
-import struct
 import sys
 import zlib
 from collections.abc import Callable
 from typing import Any
 
 from reitos.patches.patching import Patch
+from reitos.isolation.confinement import PROGRAM_EVENTS, Enforced, confine
+from reitos.isolation.landlock import SHARED_MEMORY
 
-CREATE_RULESET, ADD_RULE, RESTRICT_SELF = 444, 445, 446  # system calls, on all architectures
-RULE_PATH_BENEATH, QUERY_VERSION, PR_SET_NO_NEW_PRIVS = 1, 1, 38
-WRITE_FILE, REMOVE_AND_MAKE, REFER, TRUNCATE = 1 << 1, 0x1FF0, 1 << 13, 1 << 14
-BIND_TCP, CONNECT_TCP = 1, 2
-SHARED_MEMORY = "/dev/shm"  # for semaphores and shared tensors
 COPY_BYTES_MAX = 16 << 20
 WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 
@@ -34,44 +29,21 @@ WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 FILE_EVENTS = {"os.remove": 1, "os.rmdir": 1, "os.rename": 2, "os.link": 2, "os.symlink": 2, "os.truncate": 1,
                "os.chmod": 1, "os.chown": 1, "os.utime": 1, "os.setxattr": 1, "shutil.rmtree": 1}
 OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "os.kill", "os.killpg"}
-PROGRAM_EVENTS = {"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn"}
 
 WRITES = Patch("open, os.open, mkdir, remove, unlink, rename, replace; an audit hook",
                "Only in the process of a trial restore: keeps it from changing files.")
 
 
-def apply_landlock(folder: str, denied_tcp: int = BIND_TCP | CONNECT_TCP) -> bool:
-    """For this thread and those that it starts. False if Linux or the container does not offer it."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    version = libc.syscall(CREATE_RULESET, None, ctypes.c_size_t(0), QUERY_VERSION)
-    if version < 1:
-        return False
-    access = WRITE_FILE | REMOVE_AND_MAKE | REFER * (version >= 2) | TRUNCATE * (version >= 3)
-    handled = struct.pack("QQ", access, denied_tcp * (version >= 4))
-    rules = libc.syscall(CREATE_RULESET, handled, ctypes.c_size_t(len(handled)), 0)
-    if rules < 0:
-        return False
-    try:
-        for path, allowed in (folder, access), (SHARED_MEMORY, access), (os.devnull, WRITE_FILE):
-            if os.path.exists(path):
-                fd = os.open(path, os.O_PATH)
-                libc.syscall(ADD_RULE, rules, RULE_PATH_BENEATH, struct.pack("=Qi", allowed, fd), 0)
-                os.close(fd)
-        unused = [ctypes.c_ulong(0)] * 3
-        return (libc.prctl(PR_SET_NO_NEW_PRIVS, ctypes.c_ulong(1), *unused) == 0
-                and libc.syscall(RESTRICT_SELF, rules, 0) == 0)
-    finally:
-        os.close(rules)
-
-
 class Sandbox:
     def __init__(self, folder: str) -> None:
         self.folder = os.path.realpath(folder)
-        self.has_landlock = False
+        self.enforced = Enforced()
 
     def enter(self) -> None:
         """Cannot be undone."""
-        self.has_landlock = apply_landlock(self.folder)
+        WRITES.install(sys.addaudithook, self.audit)  # first, because its errors name the trial
+        self.enforced = confine(self.folder)
+        os.chdir(self.folder)  # with read-only mounts, the folder has a new mount
         open_file = self.redirecting(io.open, "mode", lambda mode: bool(set(mode) & set("wax+")))
         for module in builtins, io:
             WRITES.replace(module, "open", open_file)
@@ -79,7 +51,6 @@ class Sandbox:
         WRITES.replace(os, "mkdir", self.redirecting(os.mkdir, "mode", None))
         for name in "remove", "unlink", "rename", "replace":
             WRITES.replace(os, name, self.on_substitutes(getattr(os, name)))
-        WRITES.install(sys.addaudithook, self.audit)
 
     def is_outside(self, path: Any) -> bool:
         if isinstance(path, int):
@@ -132,6 +103,6 @@ class Sandbox:
         elif event in FILE_EVENTS:
             denied = any(map(self.is_outside, args[:FILE_EVENTS[event]]))
         else:
-            denied = event in OUTSIDE_EVENTS or event in PROGRAM_EVENTS and not self.has_landlock
+            denied = event in OUTSIDE_EVENTS or event in PROGRAM_EVENTS and not self.enforced.confines_programs
         if denied:
             raise PermissionError(errno.EACCES, f"{event} is not allowed in a trial restore")

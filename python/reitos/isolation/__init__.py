@@ -1,0 +1,1 @@
+"""Has Linux confine a scratch process, and reports what this machine enforces. Start at confinement.py."""
