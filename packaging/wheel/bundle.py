@@ -4,6 +4,7 @@
 the system.
 """
 
+import ctypes
 import json
 import os
 import re
@@ -111,7 +112,14 @@ def copy_licenses(files: set[str], toolchain: Path, folder: Path) -> None:
     (folder / "THIRD-PARTY.txt").write_text("\n".join([heading, *index, ""]))
 
 
+def require_curve(toolchain: Path) -> None:
+    """Exits unless libzmq can encrypt, which the wheel's kernelspec declares."""
+    if not ctypes.CDLL(str(toolchain / "lib/libzmq.so.5")).zmq_has(b"curve"):
+        sys.exit("dist: this libzmq lacks CURVE; choose a build with libsodium in conda-packages.txt")
+
+
 def main(tree: Path, toolchain: Path, tag: str) -> None:
+    require_curve(toolchain)
     libraries, (info,) = tree / "_reitos/lib", tree.glob("*.dist-info")
     programs = [path for path in tree.rglob("*") if path.is_file() and is_elf(path)]
     names = find_libraries(programs, toolchain)

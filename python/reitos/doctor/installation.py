@@ -15,6 +15,7 @@ from reitos import adapters
 
 from .child import ProbeError, unwind_with_parent
 from .isolation import check_isolation
+from .kernel_encryption import describe_remedy, lost_encryption
 from .kernel_trial import require_known_command
 from .patch_list import read_declarations
 from .server import Server
@@ -44,6 +45,10 @@ def check_kernelspec() -> Result:
                 require_known_command(protection["original"]["argv"])
             except ProbeError as error:
                 return Result("failed", f"{name} is protected, but its state cannot be saved: {error}")
+    for name in proxies:
+        if lost_encryption(specs[name]["argv"], specs[name]["metadata"]):
+            return Result("warning", f"{name} lacks supported_encryption, so clients may not encrypt it; "
+                          f"{describe_remedy(name, specs[name]['metadata'])}")
     if not proxies:
         return Result("warning", "other Jupyter clients have no REITOS kernel; run `reitos kernelspec protect`")
     text = ", ".join(sorted(proxies))

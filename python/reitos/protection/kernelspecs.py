@@ -17,6 +17,7 @@ from traitlets import TraitError
 
 from reitos.doctor import kernel_trial
 from reitos.doctor.child import ProbeError, unwind_with_parent
+from reitos.doctor.kernel_encryption import ENCRYPTION, describe_remedy, lost_encryption
 from reitos.programs import find_program
 from reitos.protection import launcher, setting
 
@@ -79,8 +80,8 @@ def wrap(original: Spec, folder: Path, is_copy: bool) -> Spec:
     if not follows_jupyter and not is_interpreter(python):
         python = sys.executable
     metadata = original.get("metadata", {}) | {
-        FIELD: {"original": original, "program": find_program("reitos"), "copy": is_copy, "python": python}}
-    metadata.pop("supported_encryption", None)  # the proxy's sockets are signed only
+        FIELD: {"original": original, "program": find_program("reitos"), "copy": is_copy, "python": python,
+                "keeps_encryption": True}}
     return original | {
         "argv": [python, "-I", str(folder / LAUNCHER), *ARGUMENTS],
         # VS Code hides an environment's python3 unless it sets a variable.
@@ -99,7 +100,22 @@ def apply_setting(name: str, spec: KernelSpec) -> None:
     vars(spec)[FIELD] = spec.to_dict()  # for find()
     spec.argv = [program, *ARGUMENTS, "--kernel", spec.resource_dir if has_file else name, "--python", python]
     spec.interrupt_mode = "message"
-    spec.metadata = {key: value for key, value in spec.metadata.items() if key != "supported_encryption"}
+
+
+def restore_encryption(name: str, spec: KernelSpec) -> None:
+    """Adds lost_encryption() to a loaded kernelspec. No file changes.
+
+    Raises ProtectionError if the kernelspec runs another installation, whose proxy might ignore the keys.
+    """
+    lost = lost_encryption(spec.argv, spec.metadata)
+    if not lost:
+        return
+    program = spec.metadata[FIELD]["program"] if FIELD in spec.metadata else spec.argv[0]
+    is_uninstalled = FIELD in spec.metadata and not os.access(program, os.X_OK)  # the original then starts
+    if not is_uninstalled and os.path.realpath(program) != os.path.realpath(find_program("reitos")):
+        raise ProtectionError(f"its kernelspec lacks {ENCRYPTION}, and runs another installation of REITOS; "
+                              f"{describe_remedy(name, spec.metadata)}")
+    spec.metadata = spec.metadata | {ENCRYPTION: lost}
 
 
 def unwrap_argv(argv: list[str], protection: Spec) -> list[str]:
@@ -131,8 +147,8 @@ def unwrap(spec: Spec) -> Spec:
         plain[field] = {key: value for key, value in spec.get(field, {}).items() if key != added}
         if not plain[field] and field not in original:
             del plain[field]
-    if "supported_encryption" in original.get("metadata", {}):
-        plain["metadata"].setdefault("supported_encryption", original["metadata"]["supported_encryption"])
+    if not protection.get("keeps_encryption") and ENCRYPTION in original.get("metadata", {}):
+        plain["metadata"].setdefault(ENCRYPTION, original["metadata"][ENCRYPTION])  # earlier releases drop it
     return plain
 
 

@@ -12,7 +12,7 @@ from traitlets import Bool
 from traitlets.config import Configurable
 
 from reitos.protection import setting
-from reitos.protection.kernelspecs import ProtectionError, apply_setting, protect
+from reitos.protection.kernelspecs import ProtectionError, apply_setting, protect, restore_encryption
 
 
 def follow_setting(app: ServerApp) -> None:
@@ -21,9 +21,15 @@ def follow_setting(app: ServerApp) -> None:
 
     def get_kernel_spec(kernel_name: str, *args: Any, **options: Any) -> Any:
         spec = load(kernel_name, *args, **options)
+        if spec is None:
+            return None
         try:
-            if spec is not None:
-                apply_setting(kernel_name, spec)
+            restore_encryption(kernel_name, spec)
+        except (ProtectionError, OSError) as error:
+            if getattr(app.kernel_manager, "transport_encryption", "disabled") != "disabled":
+                app.log.warning("REITOS cannot encrypt the kernel %s: %s", kernel_name, error)
+        try:
+            apply_setting(kernel_name, spec)
         except OSError as error:
             app.log.warning("REITOS cannot protect the kernel %s: %s", kernel_name, error)
         return spec

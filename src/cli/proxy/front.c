@@ -13,8 +13,6 @@
 #define IDENTITY_MAX 255
 #define LATE_NOTICES_MAX 8
 
-enum { SOCK_SHELL, SOCK_CONTROL, SOCK_STDIN, SOCK_IOPUB, SOCK_HB, SOCK_COUNT };
-
 struct front_sock {
     struct front *front;
     struct zsock *z;
@@ -33,15 +31,12 @@ struct front {
 };
 
 static const struct {
-    const char *port; /* of the connection file */
     enum zsock_type type;
     enum jchan channel;
 } kinds[SOCK_COUNT] = {
-    [SOCK_SHELL] = {"shell_port", ZSOCK_ROUTER, JCHAN_SHELL},
-    [SOCK_CONTROL] = {"control_port", ZSOCK_ROUTER, JCHAN_CONTROL},
-    [SOCK_STDIN] = {"stdin_port", ZSOCK_ROUTER, JCHAN_STDIN},
-    [SOCK_IOPUB] = {"iopub_port", ZSOCK_XPUB, JCHAN_IOPUB},
-    [SOCK_HB] = {"hb_port", ZSOCK_REP, JCHAN_COUNT},
+    [SOCK_SHELL] = {ZSOCK_ROUTER, JCHAN_SHELL}, [SOCK_CONTROL] = {ZSOCK_ROUTER, JCHAN_CONTROL},
+    [SOCK_STDIN] = {ZSOCK_ROUTER, JCHAN_STDIN}, [SOCK_IOPUB] = {ZSOCK_XPUB, JCHAN_IOPUB},
+    [SOCK_HB] = {ZSOCK_REP, JCHAN_COUNT},
 };
 
 static int sock_of(enum jchan ch)
@@ -280,30 +275,13 @@ size_t front_pending(const struct front *f)
 
 /* --- life ---------------------------------------------------------------------------------- */
 
-/* Heap. */
-static char *endpoint_of(const json_t *file, const char *port_name, struct err *e)
+static int open_sock(struct front *f, uv_loop_t *loop, const struct connection_file *file,
+                     int which, struct err *e)
 {
-    const char *transport = json_get_str(file, "transport", "tcp");
-    const char *ip = json_get_str(file, "ip", "127.0.0.1");
-    int64_t port = json_get_int(file, port_name, 0);
-    if (port <= 0 || port > 65535) {
-        err_set(e, ERR_CONFIG, "connection file: %s is missing or not a port number", port_name);
-        return NULL;
-    }
-    if (!strcmp(transport, "ipc"))
-        return xasprintf("ipc://%s-%lld", ip, (long long)port);
-    if (!strcmp(transport, "tcp"))
-        return xasprintf("tcp://%s:%lld", ip, (long long)port);
-    err_set(e, ERR_CONFIG, "connection file: unknown transport %.40s", transport);
-    return NULL;
-}
-
-static int open_sock(struct front *f, uv_loop_t *loop, const json_t *file, int which, struct err *e)
-{
-    autofree char *endpoint = endpoint_of(file, kinds[which].port, e);
-    if (!endpoint)
-        return ERR_CONFIG;
-    struct zsock_conf zc = {.type = kinds[which].type, .endpoint = endpoint, .bind = 1};
+    struct zsock_conf zc = {.type = kinds[which].type,
+                            .endpoint = file->endpoints[which],
+                            .bind = 1,
+                            .curve = file->is_encrypted ? &file->curve : NULL};
     zsock_cb cb = which == SOCK_HB      ? on_heartbeat
                   : which == SOCK_IOPUB ? on_subscription
                                         : on_request;
@@ -311,15 +289,12 @@ static int open_sock(struct front *f, uv_loop_t *loop, const json_t *file, int w
     return zsock_open(f->ctx, loop, &zc, cb, &f->socks[which], &f->socks[which].z, e);
 }
 
-int front_open(uv_loop_t *loop, const json_t *file, front_cb cb, void *arg, struct front **ret,
-               struct err *e)
+int front_open(uv_loop_t *loop, const struct connection_file *file, front_cb cb, void *arg,
+               struct front **ret, struct err *e)
 {
-    const char *scheme = json_get_str(file, "signature_scheme", "hmac-sha256");
-    if (strcmp(scheme, "hmac-sha256") != 0)
-        return err_set(e, ERR_CONFIG, "connection file: unknown signature_scheme %.40s", scheme);
     struct front *f = xcalloc(1, sizeof(*f));
     f->ctx = zctx_new();
-    f->key = xstrdup(json_get_str(file, "key", ""));
+    f->key = xstrdup(file->key);
     f->routes = routes_new(FRONT_ROUTES_MAX);
     f->late_notices = json_array();
     f->cb = cb;

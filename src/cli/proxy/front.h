@@ -3,7 +3,7 @@
  * Requests are checked against the file's key and handed on; replies find their way back to the
  * client that asked (by the id of the request), input requests to the one whose cell asks. Header,
  * parent, metadata, content and buffers pass byte for byte; only the signature is ours.
- * Loop thread only.
+ * If the file has CurveZMQ keys, all five sockets are encrypted. Loop thread only.
  */
 #ifndef REITOS_CLI_FRONT_H
 #define REITOS_CLI_FRONT_H
@@ -11,6 +11,7 @@
 #include <uv.h>
 
 #include "base/formats/json.h"
+#include "cli/proxy/connection_file.h"
 #include "wire/jmsg.h"
 
 #define FRONT_ROUTES_MAX \
@@ -20,10 +21,9 @@
 typedef void (*front_cb)(void *arg, struct jmsg *m);
 
 struct front;
-/* `file` is the parsed connection file. ERR_CONFIG when it lacks something, ERR_IO when a port is
- * taken. */
-int front_open(uv_loop_t *loop, const json_t *file, front_cb cb, void *arg, struct front **ret,
-               struct err *e) WARN_UNUSED;
+/* `file` is borrowed. ERR_CONFLICT when a port is taken. */
+int front_open(uv_loop_t *loop, const struct connection_file *file, front_cb cb, void *arg,
+               struct front **ret, struct err *e) WARN_UNUSED;
 struct front *front_close(struct front *f); /* NULL-safe, returns NULL */
 
 /* From the kernel to whom it concerns; messages that answer nobody here are dropped. */

@@ -286,6 +286,40 @@ static int zmq_type(enum zsock_type type)
     return types[type];
 }
 
+static int is_curve_key(const char *text)
+{
+    uint8_t bytes[ZCURVE_KEY_LENGTH / 5 * 4];
+    if (strlen(text) != ZCURVE_KEY_LENGTH)
+        return 0;
+    return zmq_z85_decode(bytes, text) != NULL;
+}
+
+int zcurve_init(struct zcurve *c, const char *public_key, const char *secret_key, struct err *e)
+{
+    char derived[ZCURVE_KEY_LENGTH + 1];
+    if (!zmq_has("curve"))
+        return err_set(e, ERR_CONFIG,
+                       "cannot encrypt: this libzmq was built without CURVE; install one with "
+                       "libsodium, or the REITOS wheel");
+    if (!is_curve_key(public_key) || !is_curve_key(secret_key))
+        return err_set(e, ERR_CONFIG, "the CurveZMQ %s key is not %d characters of valid Z85",
+                       is_curve_key(public_key) ? "secret" : "public", ZCURVE_KEY_LENGTH);
+    /* libzmq accepts any two keys, and clients would then wait for ever. */
+    if (zmq_curve_public(derived, secret_key) < 0 || strcmp(derived, public_key) != 0)
+        return err_set(e, ERR_CONFIG, "the CurveZMQ public key does not belong to the secret key");
+    memcpy(c->public_key, public_key, sizeof c->public_key);
+    memcpy(c->secret_key, secret_key, sizeof c->secret_key);
+    return 0;
+}
+
+static int set_curve_server(void *sock, const struct zcurve *c)
+{
+    if (zmq_setsockopt(sock, ZMQ_CURVE_SECRETKEY, c->secret_key, sizeof c->secret_key) < 0 ||
+        zmq_setsockopt(sock, ZMQ_CURVE_PUBLICKEY, c->public_key, sizeof c->public_key) < 0)
+        return -1;
+    return set_int(sock, ZMQ_CURVE_SERVER, 1);
+}
+
 static int set_up(void *sock, const struct zsock_conf *conf, struct err *e)
 {
     if (set_common(sock) < 0 || set_for_type(sock, conf->type) < 0)
@@ -293,6 +327,8 @@ static int set_up(void *sock, const struct zsock_conf *conf, struct err *e)
     if (conf->identity_len &&
         zmq_setsockopt(sock, ZMQ_ROUTING_ID, conf->identity, conf->identity_len) < 0)
         return zerr(e, "setting the identity for", conf->endpoint);
+    if (conf->curve && set_curve_server(sock, conf->curve) < 0)
+        return zerr(e, "enabling encryption for", conf->endpoint);
     if (conf->bind && zmq_bind(sock, conf->endpoint) < 0)
         return zerr(e, "binding", conf->endpoint);
     if (!conf->bind && zmq_connect(sock, conf->endpoint) < 0)

@@ -33,12 +33,25 @@ enum zsock_type {
  * zsock_close() of its own socket. */
 typedef void (*zsock_cb)(void *arg, const struct slice *frames, size_t n);
 
+#define ZCURVE_KEY_LENGTH 40 /* characters of Z85 */
+
+/* The key pair of a CurveZMQ server. */
+struct zcurve {
+    char public_key[ZCURVE_KEY_LENGTH + 1], secret_key[ZCURVE_KEY_LENGTH + 1];
+};
+
+/* ERR_CONFIG unless the keys are valid and a pair, and libzmq has CURVE. The message shows no key.
+ * Call it before zctx_new(): libzmq closes libsodium's random source afterwards. */
+int zcurve_init(struct zcurve *c, const char *public_key, const char *secret_key,
+                struct err *e) WARN_UNUSED;
+
 struct zsock_conf {
     enum zsock_type type;
     const char *endpoint; /* "ipc:///path", "tcp://127.0.0.1:*" */
     int bind;             /* 1: bind, 0: connect (the peer may appear later) */
     const void *identity; /* routing id; NULL: none */
     size_t identity_len;
+    const struct zcurve *curve; /* serves only peers that encrypt for this key; NULL: in clear */
 };
 
 struct zsock;

@@ -17,13 +17,13 @@
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
 #include "cli/proxy/autostart.h"
+#include "cli/proxy/connection_file.h"
 #include "cli/proxy/front.h"
 #include "cli/proxy/identity.h"
 #include "cli/proxy/launch.h"
 #include "cli/proxy/unattended.h"
 #include "cli/proxy/window.h"
 
-#define FILE_MAX ((size_t)1 << 16)
 #define POLL_MS 500     /* is the parent alive */
 #define DRAIN_MS 5      /* do subscribers take more */
 #define FLUSH_MS 2000   /* for the last messages to leave */
@@ -308,12 +308,12 @@ static void watch_signals(struct proxy *p)
     }
 }
 
-static int read_connection_file(const char *path, json_t **ret, struct err *e)
+static int read_connection_file(const char *path, struct connection_file *ret, struct err *e)
 {
-    autobuf struct buf text = BUF_INIT(FILE_MAX);
-    int r = fs_read_path(path, FILE_MAX, &text, e);
+    autobuf struct buf text = BUF_INIT(CONNECTION_FILE_MAX);
+    int r = fs_read_path(path, CONNECTION_FILE_MAX, &text, e);
     if (r >= 0)
-        r = json_parse(buf_str(&text), text.len, ret, e);
+        r = connection_file_parse(buf_str(&text), text.len, ret, e);
     if (r < 0)
         err_wrap(e, "connection file %s", path);
     return r;
@@ -367,11 +367,11 @@ static int start_kernel(struct proxy *p, const struct cli *c, const char *path, 
     return rc;
 }
 
-static int serve(struct proxy *p, const struct cli *c, const char *path, const json_t *file,
-                 struct err *e)
+static int serve(struct proxy *p, const struct cli *c, const char *path,
+                 const struct connection_file *file, struct err *e)
 {
     p->parent = sys.env("JPY_PARENT_PID") ? getppid() : 0;
-    identity_init(&p->identity, c, json_get_str(file, "kernel_name", ""), path);
+    identity_init(&p->identity, c, file->kernel_name, path);
     int r = front_open(&p->loop, file, on_request, p, &p->front, e);
     if (r >= 0)
         r = start_kernel(p, c, path, e);
@@ -406,7 +406,7 @@ static char *take_connection_file(struct cli *c)
 static int run_proxy(struct cli *c, struct err *e)
 {
     autofree char *path = take_connection_file(c);
-    autojson json_t *file = NULL;
+    struct connection_file file = {0};
     if (!path)
         return err_set(e, ERR_INVALID, "-f CONNECTION_FILE is missing");
     int r = read_connection_file(path, &file, e);
@@ -415,7 +415,7 @@ static int run_proxy(struct cli *c, struct err *e)
     struct proxy p = {0};
     log_setup(LOG_WARN, 0, "reitos kernel-proxy");
     uv_loop_init(&p.loop);
-    r = serve(&p, c, path, file, e);
+    r = serve(&p, c, path, &file, e);
     p.poll = loop_timer_stop(p.poll);
     p.drain = loop_timer_stop(p.drain);
     p.last = loop_timer_stop(p.last);
@@ -426,6 +426,7 @@ static int run_proxy(struct cli *c, struct err *e)
     kern_close(p.kern);
     front_close(p.front);
     identity_free(&p.identity);
+    connection_file_free(&file);
     free(p.warning);
     loop_fini(&p.loop);
     return r;

@@ -63,7 +63,8 @@ static json_t *make_spec(const struct cli *c, const char *self, const char *kern
     }
     json_t *theirs = json_object_get(spec, "metadata");
     json_t *metadata = json_is_object(theirs) ? json_deep_copy(theirs) : json_object();
-    json_object_del(metadata, "supported_encryption"); /* the proxy's sockets are signed only */
+    /* Clients reach only the proxy's sockets, whatever the kernel behind them supports. */
+    json_object_set_new(metadata, "supported_encryption", json_pack("[s]", "curve"));
     const char *python = sys.env(DEFAULT_PYTHON_VARIABLE);
     json_t *env = python ? json_pack("{s:s}", DEFAULT_PYTHON_VARIABLE, python) : NULL;
     return json_pack("{s:o,s:s,s:s,s:s,s:o,s:o*}", "argv", argv, "display_name", title, "language",
