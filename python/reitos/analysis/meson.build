@@ -6,6 +6,8 @@ analysis_files = files(
   'code.py',
   'mentions.py',
   'names.py',
+  'own_warnings.py',
+  'parsing.py',
   'source.py',
 )
 foreach f : analysis_files

@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import functools
 import re
-import warnings
 from typing import Any
+
+from reitos.analysis import parsing
+from reitos.analysis.own_warnings import ignoring_warnings
 
 
 def compile_quietly(source: Any, mode: str = "exec", flags: int = 0) -> Any:
     """Returns None if `source` is not valid Python."""
-    saved = warnings.filters[:]  # catch_warnings() would make Python repeat warnings that it has shown
-    warnings.filters[:] = [("ignore", None, Warning, None, 0)]  # type: ignore[index]
+    alone = parsing.exclusively() if flags & ast.PyCF_ONLY_AST else contextlib.nullcontext()
     try:
-        return compile(source, "<cell>", mode, flags | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
+        with ignoring_warnings(), alone:
+            return compile(source, "<cell>", mode, flags | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return None
-    finally:
-        warnings.filters[:] = saved  # type: ignore[index]
 
 
 def parse(source: str | bytes) -> ast.Module | None:

@@ -8,6 +8,7 @@ import sys
 import types
 from collections.abc import Callable
 
+from reitos.analysis import parsing
 from reitos.autosave import NotResumable, call_stack
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode
@@ -45,6 +46,7 @@ class Boundaries:
         self._watcher = Watcher(self._on_frame, lambda frame: guarded(lambda: self._on_offset(frame)))
         self._avoided: set[Site] = set()
         self._called: set[types.CodeType] = set()  # since watch()
+        self._postponed: float | None = None  # the argument of a watch() that could not read the frames yet
         self._stops_once_at: tuple[types.FrameType, int] | None = None
 
     def watch(self, library_ready_at: float, avoided: set[Site]) -> str | None:
@@ -58,7 +60,12 @@ class Boundaries:
             raise NotResumable(message("being-traced"))
         self._avoided = avoided
         self._called.clear()
-        obstacle = self._add_frames(sys._getframe(), library_ready_at, renews=True)
+        self._postponed = None
+        obstacle = None
+        if parsing.may_be_parsing():  # the next call of a function finds the frames instead
+            self._postponed = library_ready_at
+        else:
+            obstacle = self._add_frames(sys._getframe(), library_ready_at, renews=True)
         self._watcher.start()
         return obstacle
 
@@ -95,10 +102,15 @@ class Boundaries:
 
     def _on_frame(self, frame: types.FrameType) -> None:
         code = frame.f_code
+        if self._postponed is not None and not parsing.may_be_parsing():
+            ready_at, self._postponed = self._postponed, None
+            self._guarded(lambda: self._add_frames(frame, ready_at, renews=True))
         if self._code.body_of(code) is None:
             if frame.f_back not in self._watcher or call_stack.is_toolkit(frame) or code in self._called:
                 return
             self._called.add(code)  # examining every call would slow the cell down
+            if parsing.may_be_parsing():  # it is a finalizer, or a callback of the garbage collector
+                return
         else:
             self._on_statement()
         self._guarded(lambda: self._add_frames(frame, 0.0, renews=False))
@@ -143,7 +155,7 @@ class Boundaries:
 
     def is_futile(self) -> bool:
         """Whether no watched loop is running."""
-        if not self._watcher:
+        if not self._watcher or self._postponed is not None:
             return not call_stack.is_in_loop(sys._getframe(), self._code)
         for frame, offsets in list(self._watcher.items()):  # an interrupt may add frames meanwhile
             boundaries = offsets.difference(self._watcher.exits.get(frame, ()))
@@ -155,5 +167,5 @@ class Boundaries:
         return True
 
     def stop(self) -> None:
-        self._stops_once_at = None
+        self._stops_once_at = self._postponed = None
         self._watcher.stop()

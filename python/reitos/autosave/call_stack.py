@@ -7,8 +7,8 @@ import contextlib
 import functools
 import inspect
 import linecache
+import os
 import sys
-import sysconfig
 import traceback
 import types
 from collections.abc import Iterator
@@ -42,6 +42,7 @@ RANKS_PARENT = "reitos.script.children.parent", "call"
 SYSTEM_CALL = "reitos.script.front_ends.calls", "_system"
 SHELL_CALLS = ("ipykernel.zmqshell", "system_piped"), ("reitos.kernel.hosted_commands", "system")
 IGNITE_ENGINE = "ignite.engine.engine"  # has an option that replaces its generators by plain loops
+STANDARD_FOLDER = os.path.dirname(traceback.__file__)  # sysconfig would import a module on the timer's thread
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
 LAUNCHER_MODULES = "torch.multiprocessing.spawn", "torch.distributed.launcher.api"  # notebook_launcher's too
 # The obstacles which only say that the code was not between two iterations of a loop.
@@ -131,7 +132,7 @@ def _require_plain_function(frame: types.FrameType) -> None:
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
     package = module.partition(".")[0]
     is_standard = (package in sys.stdlib_module_names and package not in DECORATOR_MODULES
-                   and code.co_filename.startswith(("<frozen", sysconfig.get_path("stdlib"))))
+                   and code.co_filename.startswith(("<frozen", STANDARD_FOLDER)))
     if (module, code.co_name) == ADAPTED_LOOP or module == AROUND_RANKS:
         return
     if module.startswith("reitos.autosave."):

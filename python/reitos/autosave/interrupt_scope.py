@@ -20,6 +20,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from types import FrameType
 
+from reitos.analysis import parsing
 from reitos.autosave import call_stack
 from reitos.autosave.call_stack import Level
 from reitos.autosave.watcher import RETURN, Exits
@@ -103,7 +104,7 @@ def _may_catch(frame: FrameType) -> bool:
     if package == "reitos" or package in sys.stdlib_module_names or call_stack.is_toolkit(frame):
         return is_named
     try:
-        tree = ast.parse("".join(linecache.getlines(frame.f_code.co_filename)))
+        tree = parsing.parse("".join(linecache.getlines(frame.f_code.co_filename)))
     except SyntaxError:  # a cell with magics
         return is_named
     return is_named or any(_is_catcher(each, frame) for each in _enclosing(ast.walk(tree), frame.f_lineno or 0))

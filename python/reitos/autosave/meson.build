@@ -19,6 +19,7 @@ autosave_files = files(
   'interruption.py',
   'interrupts.py',
   'going_back.py',
+  'lasting_obstacle.py',
   'library_callers.py',
   'lightning_display.py',
   'loader_replay.py',

@@ -65,6 +65,7 @@ class Needs:
                  ahead: Iterable[ast.stmt] = ()) -> None:
         self._position, self._namespace, self._found = position, namespace, found
         self._levels, self._ahead = levels, list(ahead)
+        self.blamed: str | None = None  # the variable whose refused objects find_obstacle() has found certain
 
     @functools.cached_property
     def _reached(self) -> Reachable:
@@ -154,11 +155,13 @@ class Needs:
         position, levels, found = self._position, self._levels, self._found
         missing = {**missing, **found.incomplete}
         if name := self.find_missing(missing):
+            self.blamed = name
             return obstacles.describe_unsaved(name, missing[name], position, levels, found.owners.get(name))
         doubts: list[str] = []
         for name, gap in self._reached_gaps():
             text = obstacles.describe_unsaved(name, gap.why, position, levels, gap.owner)
             if self._is_certain(gap):
+                self.blamed = found.variable_with_placeholder(gap)
                 return text
             doubts.append(message("part-unsaved", why=text))
         if not levels:  # between statements, the rest only causes a notice

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from reitos.autosave import call_stack
 from reitos.autosave.boundaries import Site
 from reitos.autosave.call_stack import Level
+from reitos.autosave.lasting_obstacle import LastingObstacle
 from reitos.autosave.obstacles import Inexact
 
 
@@ -26,12 +27,17 @@ class ObstacleLog:
 
     def __init__(self) -> None:
         self.by_site: dict[Site, str] = {}  # the boundaries at which the last attempt failed
+        self.lasting: dict[Site, LastingObstacle] = {}  # in a script, for those whose cause can be checked
         self.reported = call_stack.NO_LOOP  # the obstacle that the user is given
         self.outermost: LoopObstacle | None = None  # of the loops, since the last resumable savepoint
 
     def is_empty(self) -> bool:
         """Returns whether no loop has a known obstacle."""
         return not self.by_site and self.outermost is None
+
+    def has_lasting(self) -> bool:
+        """Returns whether a recent attempt has met an object that is not known to be gone."""
+        return not all(obstacle.has_expired() for obstacle in self.lasting.values())
 
     def note_in_loop(self, obstacle: str, levels: list[Level]) -> None:
         """Makes this the reported obstacle, unless a loop further out in the same statement has one.
@@ -49,6 +55,7 @@ class ObstacleLog:
     def note_success(self, site: Site) -> None:
         """Records that the cell has taken a resumable savepoint at this boundary."""
         self.by_site.pop(site, None)
+        self.lasting.clear()
         self.outermost = None
 
     def forget_inexact(self) -> None:

@@ -19,6 +19,7 @@ When something fails:
 
 - If the position cannot be captured, the obstacle is recorded, and the cell takes a snapshot if one is due. The
   site is not tried again before the next snapshot is due.
+- A script saves nothing while the object that has prevented its last savepoint is there (lasting_obstacle.py).
 - If the cell lacks a savepoint for too long, or a savepoint does not load, protection.py warns the user.
 - An error in our own code is logged and becomes an obstacle. It never fails the cell.
 """
@@ -37,9 +38,10 @@ from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from reitos import _state
+from reitos.analysis import parsing
 from reitos.autosave import NotResumable, call_stack, displays, lightning_display, position, progress, run_magic
 from reitos.autosave.before_pause import PauseDelay
-from reitos.autosave.boundaries import Boundaries, site_of
+from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.clocks import moments
@@ -48,6 +50,7 @@ from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.inputs.run_inputs import RunInputs
 from reitos.autosave.interruption import Interruption
 from reitos.autosave.interrupts import Interrupts
+from reitos.autosave.lasting_obstacle import LastingObstacle
 from reitos.autosave.long_interval import LongInterval, find_costliest
 from reitos.autosave.needs import Needs
 from reitos.autosave.obstacle_log import ObstacleLog
@@ -57,10 +60,12 @@ from reitos.autosave.position import Position
 from reitos.autosave.preemption import Preemption
 from reitos.autosave.protection import Protection
 from reitos.autosave.schedule import Schedule
+from reitos.patches.patching import is_from_signal_handler
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
+from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import RUNNING_CELL, missing_of
 from reitos.state.daemon import sender
@@ -71,7 +76,7 @@ from reitos.state.objects import findings, service_threads
 from reitos.state.objects.built_in import libraries_held
 from reitos.state.objects.findings import Findings
 from reitos.state.process import ambient
-from reitos.state.restoring import placement
+from reitos.state.restoring import placement, reloaded
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
@@ -170,6 +175,7 @@ class RunningCell:
         self.is_held_up_by_store = False  # at the last boundary, an earlier save was still being written
         self._is_busy = False  # _guarded() is running
         self._is_polled = False  # a call of _on_poll() is waiting for the main thread
+        self._is_preparing = False  # likewise, of _prepare_modules()
         self._is_closed = False
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
@@ -338,9 +344,26 @@ class RunningCell:
         return time.monotonic() + min(patience, self.schedule.interval / 10)
 
     def prepare_savepoint(self) -> None:
-        """Lets Rewrites prepare for the next savepoint while the cell runs. For the timer's thread."""
-        if not self._is_busy and not self._saver.off:
-            self._rewrites.poll(self.is_in_loop)
+        """Does some of the next savepoint's work while the cell runs. For the timer's thread."""
+        if self._is_busy or self._saver.off:
+            return
+        self._rewrites.poll(self.is_in_loop)
+        if not self._is_preparing and reloaded.has_unprepared():
+            self._is_preparing = True
+            if not _state.call_in_main_thread(self._prepare_modules):
+                self._is_preparing = False
+
+    def _prepare_modules(self) -> None:
+        """Parses some of the user's modules. No other thread may do that (analysis/parsing.py)."""
+        try:
+            if not self._is_busy and not self._is_closed and not parsing.may_be_parsing():
+                reloaded.prepare()
+        except Exception as error:
+            if is_from_signal_handler(error.__traceback__):
+                raise
+            self.notices.log_error("cannot parse a module ahead of the savepoint")
+        finally:
+            self._is_preparing = False
 
     def review_pause_delay(self) -> None:
         """Decides whether the cell wants a savepoint before it loses its GPU. For the timer's thread."""
@@ -436,15 +459,44 @@ class RunningCell:
             if self._awaits_backward(levels):
                 return
             self.capturing.emit()
-            self.execution.note_boundary(levels, self.notices.log)
-            frames = position.capture(levels, self.namespace)
+            with saving_quietly():
+                self.execution.note_boundary(levels, self.notices.log)
+                frames = position.capture(levels, self.namespace)
         except NotResumable as error:
             self._obstacles.by_site[site] = reason_of(error)
             self._decline_at(reason_of(error), levels)
             self._save_snapshot(where)
             self._leave_boundary(frame)
             return
+        if self._is_known_to_fail(site, frames):
+            self.schedule.skip_attempt()
+            self._decline_at(self._obstacles.by_site[site], levels)
+            self._leave_boundary(frame)
+            return
         self._save_position(frames, levels, where)
+
+    def _is_known_to_fail(self, site: Site, frames: Position) -> bool:
+        """Returns whether the objects that have prevented the last savepoint at this boundary still would."""
+        known = self._obstacles.lasting.pop(site, None)
+        if known is None or self.schedule.is_forced() or self.schedule.is_due_before_limit():
+            return False  # the last variables of a run that stops are worth having
+        with shielded(in_cell=True), self._changes.watchdog.watching():
+            if not known.is_still_there(frames):
+                return False
+        self._obstacles.lasting[site] = known
+        return True
+
+    def _note_lasting_obstacle(self, site: Site, variable: str, frames: Position, found: Findings) -> None:
+        """Remembers the objects for which a variable was not saved, so that the next attempts can be skipped.
+
+        A notebook repeats them, because `%reitos continue` restores their variables. So does a rank, because
+        the others would wait for it.
+        """
+        if not self.host.is_script or self.ranks:
+            return
+        obstacle = LastingObstacle(variable, self.namespace, self._saver.variables)
+        if obstacle.locate(found, frames):
+            self._obstacles.lasting[site] = obstacle
 
     def _awaits_backward(self, levels: list[Level]) -> bool:
         """Returns whether an autograd graph rules this boundary out. Skips the loop once checks get costly."""
@@ -486,6 +538,8 @@ class RunningCell:
         if obstacle is not None:
             self._obstacles.by_site[site_of(levels)] = obstacle
             self._obstacles.note_in_loop(obstacle, levels)
+            if needs.blamed is not None:
+                self._note_lasting_obstacle(site_of(levels), needs.blamed, frames, found)
             return obstacle
         if self.ranks and (temporary := self.ranks.find_obstacle()):
             return temporary  # it is not held against the site
@@ -609,6 +663,8 @@ class RunningCell:
             return  # it waits only for a savepoint that the cell can continue from
         if self.ranks:
             return  # ranks only save together
+        if self._obstacles.has_lasting() and not self.schedule.urgent:
+            return  # a script cannot continue from a snapshot
         if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
             self._save(None, where, lambda _: self._obstacles.reported)
 
@@ -640,7 +696,7 @@ class RunningCell:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
                 sys.stdout.flush()
         with (self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving(),
-              service_threads.parked()):
+              saving_quietly(), service_threads.parked()):
             try:
                 self.durability.before_save(record)
                 if frames is not None:

@@ -148,6 +148,11 @@ class Schedule:
             return False
         return self._last_save == self._last_resumable  # after a snapshot, that may be an epoch away
 
+    def skip_attempt(self) -> None:
+        """Starts the wait for the next attempt, after one that was known to fail and so has cost nothing."""
+        self._last_save = self._clock()
+        self._has_retry = False
+
     def allow_retry(self) -> None:
         """The last save was in the wrong place. Once per resumable save, the next borrows from the budget."""
         self._has_retry, self._has_retried = not self._has_retried, True

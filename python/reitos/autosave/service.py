@@ -46,7 +46,6 @@ from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.objects import generators
-from reitos.state.restoring import reloaded
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.notebook_cells import NotebookCells
 from reitos.state.restoring.recovery import Recovery
@@ -342,8 +341,6 @@ class Autosaver:
         cell.prepare_savepoint()
         if not self._polls_for_pause:
             self._poll_for_pause(cell)
-        if not cell.saving:
-            reloaded.prepare()
 
     def _poll_for_pause(self, cell: RunningCell) -> None:
         if cell is not _active:

@@ -607,6 +607,7 @@ TEXTS = {
     "savepoint-superseded": "Starting from the beginning, with the files as they are. The last run went on long after its savepoint from {time}, and wrote {files}. To continue at such a savepoint in future, set REITOS_CONTINUE=stale before the first restart.",
     "savepoint-unconfirmed": "the server has not confirmed its savepoint",
     "savepoint-unreadable": "savepoint {version} cannot be read ({why}). To use an earlier one from `%reitos log`, run `%reitos continue VERSION`.",
+    "savepoint-waited-too-long": "its objects kept a savepoint waiting for {seconds} s in all",
     "savepoint-without-run-file": "an earlier release took it, and its run file is gone or incomplete",
     "savepoints-in-memory": "To limit disk writes, savepoints stay in memory, and one is written about every {minutes} min. A crash of the script loses only the work since its last savepoint, but a failure of the machine loses the work since the last write.",
     "savepoints-inexact": "So far, this cell would need `%reitos continue --inexact` after a crash, because {why}. It keeps running.",

@@ -225,7 +225,7 @@ def test_modules_are_parsed_before_the_save_and_only_in_part(check, tmp_path):
     for module in "early", "edited", "late":
         (tmp_path / f"{module}.py").write_text(MODULE.format(name="first"))
     check("""
-        import ast, json, pathlib, threading, warnings
+        import ast, json, pathlib, warnings
         sys.path.remove("")
         from reitos.state.process import ambient, modules
         from reitos.state.restoring import reloaded
@@ -238,9 +238,7 @@ def test_modules_are_parsed_before_the_save_and_only_in_part(check, tmp_path):
             reloaded.prepare(0)
             assert parsed.call_count == 0
             for _ in range(2):
-                timer = threading.Thread(target=reloaded.prepare, args=(60,))
-                timer.start()
-                timer.join()
+                reloaded.prepare(60)
                 assert parsed.call_count == 2
             assert not any(getattr(call.args[0], "name", "") == "unrelated" for call in dumped.call_args_list)
             path = pathlib.Path("edited.py")

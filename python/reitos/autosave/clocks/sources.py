@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from reitos.analysis import parsing
 from reitos.autosave.clocks.flow import USER, Flow
 from reitos.autosave.clocks.holders import OUTSIDE, Holder, Search, package_of
 from reitos.autosave.clocks.links import Links
@@ -23,7 +24,6 @@ from reitos.autosave.clocks.scanner import Scanner
 from reitos.autosave.clocks.scopes import Namespace, Scope, assigned_in
 from reitos.state.common import names
 from reitos.state.common.host import Host
-from reitos.state.common.quiet_warnings import ignoring_warnings
 from reitos.state.common.reflection import MRO, class_name, is_a, own_modules
 from reitos.state.frames.liveness import live_variables
 
@@ -63,8 +63,7 @@ def _code_of_magic(statement: ast.stmt) -> str | None:
 def _parse(text: str, transform: Transform) -> list[ast.stmt]:
     """Returns the statements of `text`, with the code of magics in their place. Invalid code has none."""
     try:
-        with ignoring_warnings():
-            body = ast.parse(text).body
+        body = parsing.parse(text).body
     except (SyntaxError, ValueError):
         return []
     statements = []

@@ -14,12 +14,13 @@ import types
 from dataclasses import dataclass
 from typing import Any
 
+from reitos.analysis import parsing
+from reitos.analysis.own_warnings import ignoring_warnings
 from reitos.autosave.corrections import compiled, default_scope, edits, frames, redefinitions
 from reitos.autosave.corrections.passed_lines import FrameEdit
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions
 from reitos.autosave.corrections.revision import Ambiguous, Revision, Source
-from reitos.state.common.quiet_warnings import ignoring_warnings
 from reitos.state.frames import NotResumable
 from reitos.state.frames.syntax import Body, Point
 from reitos.wording.messages import message
@@ -37,7 +38,7 @@ class Unit:
         """Parses and compiles text, or raises NotResumable. transform(tree) may replace the syntax tree."""
         try:
             with ignoring_warnings():
-                tree = ast.parse(text, file)
+                tree = parsing.parse(text, file)
                 if transform:
                     tree = transform(tree)
                 return cls(tree, compile(tree, file, "exec", flags, dont_inherit=True))

@@ -27,6 +27,7 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
+from reitos.analysis import parsing
 from reitos.state.common.reflection import class_name, is_a, python_class
 from reitos.state.objects.attributes import instance_dict
 
@@ -85,7 +86,7 @@ def paths_in_variables(namespace: dict[str, Any]) -> list[str]:
 
 def strings_in(source: str) -> Iterator[str]:
     """Yields the string constants of Python code, and a pattern for each f-string that starts with text."""
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(parsing.parse(source)):
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             yield node.value
         if isinstance(node, ast.JoinedStr):

@@ -13,6 +13,8 @@ import functools
 import linecache
 from collections.abc import Iterator
 
+from reitos.analysis import parsing
+
 SLEEPS = {"time.sleep", "sleep"}
 EXITS = {"sys.exit", "exit", "os._exit", "os.abort", "os.kill", "os.killpg", "signal.raise_signal"}
 
@@ -58,7 +60,7 @@ def _users_of(statement: ast.stmt, parts: list[tuple[ast.expr, ast.stmt]]) -> li
 def is_pacing(name: str, filename: str, line: int) -> bool:
     """Returns whether this line, which has read the environment variable `name`, only paces the run with it."""
     try:
-        parts = list(_parts(ast.parse("".join(linecache.getlines(filename)))))
+        parts = list(_parts(parsing.parse("".join(linecache.getlines(filename)))))
     except (SyntaxError, ValueError, RecursionError):
         return False
     users = []

@@ -10,6 +10,7 @@ own, and a server that answers in any other way counts as one that does not answ
 
 from __future__ import annotations
 
+import encodings.idna  # noqa: F401 - or the first connection would import it, on the timer's thread
 import os
 import socket
 import struct

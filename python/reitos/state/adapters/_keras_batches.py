@@ -25,10 +25,11 @@ import tensorflow
 from tensorflow.python.data.ops.iterator_ops import OwnedIterator
 
 from reitos.adapters import Unsaveable
+from reitos.state.common import waiting
+from reitos.state.common.timers import timers
 from reitos.state.objects.column_memory import Call
 from reitos.wording.stored_reasons import stored_reason
 
-BATCH_TIMEOUT_S = 30
 # The methods of Keras's data adapters that start a pass. Its pipelines look them up for each pass.
 SOURCES = {"PyDatasetAdapter": ("_finite_generator", "_infinite_generator", "_finite_enqueuer_generator",
                                 "_infinite_enqueuer_generator"),
@@ -111,7 +112,9 @@ def holding_passes() -> Iterator[None]:
     held = []
     try:
         for each in list(_passes):
-            if not each.has_workers and each.lock.acquire(timeout=BATCH_TIMEOUT_S):
+            if each.has_workers:
+                continue
+            if waiting.wait(functools.partial(each.lock.acquire, True), timers.batch_s):
                 held.append(each)
                 each.is_held = True
         yield

@@ -8,6 +8,8 @@ import importlib
 from typing import Any
 
 from reitos.adapters import Unsaveable
+from reitos.state.common import waiting
+from reitos.state.common.timers import timers
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.column_memory import Call
 from reitos.wording.stored_reasons import stored_reason
@@ -20,8 +22,6 @@ adapter.needs(PY_DATASETS, "PyDatasetAdapter._finite_generator", "PyDatasetAdapt
 adapter.needs("keras.src.backend.tensorflow.trainer", "TFEpochIterator._get_iterator")
 EPOCHS = adapter.patch("keras.src.backend.tensorflow.trainer.TFEpochIterator.__init__",
                        "Keeps the batches from Python that TensorFlow has read ahead.")
-
-CALLBACKS_TIMEOUT_S = 10
 
 adapter.process_state(f"{PY_DATASETS}._*")  # the pools of workers
 
@@ -56,8 +56,8 @@ def follow_batches(module: Any) -> None:
 def with_finished_calls(callbacks: Any) -> dict[str, Any]:
     """Keras calls on_train_batch_end() in a pool of threads, if all callbacks allow it."""
     held = dict(vars(callbacks))
-    if concurrent.futures.wait(held.get("_futures", ()), CALLBACKS_TIMEOUT_S).not_done:
-        raise Unsaveable(stored_reason("unsaved-callbacks-running", seconds=CALLBACKS_TIMEOUT_S))
+    if not waiting.poll(lambda: all(future.done() for future in held.get("_futures", ())), timers.flush_s):
+        raise Unsaveable(stored_reason("unsaved-callbacks-running", seconds=timers.flush_s))
     if held.get("_executor") is not None:
         held["_executor"] = Call(concurrent.futures.ThreadPoolExecutor, ())
         held["_futures"] = [future for future in held["_futures"] if future.exception()]

@@ -8,19 +8,18 @@ A context that cannot be rebuilt in this way is not saved.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import hashlib
 import os
 import re
 import ssl
-import warnings
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from reitos import _state
 from reitos.adapters import Adapter, Unsaveable
+from reitos.analysis.own_warnings import ignoring_warnings
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("ssl")
@@ -190,16 +189,8 @@ def _identify(context: Any, certfile: str, keyfile: str | None, digest: str) -> 
 REPLAYS: dict[str, Callable[..., None]] = {"trust": _trust, "identify": _identify}
 
 
-@contextlib.contextmanager
-def _quietly() -> Iterator[None]:
-    """The notebook was warned when it chose a deprecated setting."""
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        yield
-
-
 def new_context(cls: type | None, protocol: int) -> Any:
-    with _quietly():
+    with ignoring_warnings():  # the notebook was warned when it chose a deprecated setting
         return CONTEXT.__new__(cls or CONTEXT, protocol)
 
 
@@ -209,7 +200,7 @@ def configure(context: Any, settings: tuple[Any, ...]) -> None:
     for name, *arguments in steps:
         (REPLAYS.get(name) or getattr(NATIVE, name))(context, *arguments)
     _record(context, steps)
-    with _quietly():
+    with ignoring_warnings():
         for name, value in properties.items():
             if _get(context, name) != value:
                 getattr(NATIVE, name).__set__(context, value)

@@ -10,15 +10,14 @@ import time
 from typing import Any
 
 from reitos.adapters import Adapter, Unsaveable
-from reitos.state.common import departure
+from reitos.state.common import departure, waiting
+from reitos.state.common.timers import timers
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("tensorboardX", tested="2.6")
 adapter.needs("tensorboardX.event_file_writer", "EventsWriter.write_event", "EventFileWriter.add_event")
 EVENTS = adapter.patch("tensorboardX's EventsWriter.__init__, write_event; EventFileWriter.add_event",
                        "Counts queued events, so that a save waits for them, and never reuses a file's name.")
-
-FLUSH_TIMEOUT_S = 10
 
 departure.thread_modules.append("tensorboardX")  # each save flushes its writers
 
@@ -74,8 +73,9 @@ def count_events(module: Any) -> None:
 def flush(writer: Any) -> None:
     progress = writer._ev_writer._progress
     with progress.changed:
-        if not progress.changed.wait_for(lambda: progress.queued <= 0, FLUSH_TIMEOUT_S):
-            raise Unsaveable(stored_reason("unsaved-events-pending", seconds=FLUSH_TIMEOUT_S))
+        await_written = functools.partial(progress.changed.wait_for, lambda: progress.queued <= 0)
+        if not waiting.wait(await_written, timers.flush_s):
+            raise Unsaveable(stored_reason("unsaved-events-pending", seconds=timers.flush_s))
     writer.flush()
 
 

@@ -38,6 +38,7 @@ state_files = files(
   'timeline.py',
   'timers.py',
   'visibility.py',
+  'waiting.py',
 )
 foreach f : state_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -10,6 +10,7 @@ import contextlib
 import html
 import os
 import re
+import sys
 import traceback
 from typing import Any, NamedTuple
 
@@ -32,6 +33,20 @@ QUOTED_CODE = re.compile(r"`([^`\n]+)`")
 
 def _as_html(text: str) -> str:
     return QUOTED_CODE.sub(r"<code>\1</code>", html.escape(text))
+
+
+def format_error(error: BaseException | None) -> str:
+    """Returns a traceback without the marks below its lines, for which Python would parse them."""
+    if error is None:
+        return ""
+    report = traceback.TracebackException.from_exception(error)
+    pending = [report]
+    while pending:
+        each = pending.pop()
+        each.stack = traceback.StackSummary.from_list(
+            [(frame.filename, frame.lineno or 0, frame.name, frame.line) for frame in each.stack])
+        pending += filter(None, [each.__cause__, each.__context__, *(getattr(each, "exceptions", None) or ())])
+    return "".join(report.format())
 
 
 class Notice(NamedTuple):
@@ -137,5 +152,5 @@ class Notices:
             os.write(self._log_fd, f"reitos: {text}\n".encode("utf-8", "backslashreplace"))
 
     def log_error(self, text: str) -> None:
-        """Logs `text` with the exception that is being handled."""
-        self.log(f"{text}\n{traceback.format_exc()}")
+        """Logs `text` with the exception that is being handled. For any thread."""
+        self.log(f"{text}\n{format_error(sys.exc_info()[1])}")

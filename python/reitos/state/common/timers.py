@@ -41,8 +41,14 @@ class Timers:
     interrupt_wait_s: float = 3  # for the end of the iteration
     interrupt_repeat_s: float = 0.1  # a signal that follows this soon is the same one, which a parent forwards
 
-    # A library's thread that is at work when a savepoint is due (objects/service_threads.py).
-    busy_thread_s: float = 10  # for it to become idle
+    # How long a whole save may have waited when each kind of wait gives up (common/waiting.py).
+    busy_thread_s: float = 5  # for libraries' threads to become idle (objects/service_threads.py)
+    flush_s: float = 10  # for queued events and callbacks
+    batch_s: float = 30  # for a batch that another thread is loading
+    savepoint_wait_s: float = 40  # for reducers, after which the savepoint fails; above stalled_save_s
+
+    # A script's savepoint that is known to be impossible (autosave/lasting_obstacle.py).
+    lasting_obstacle_s: float = 600  # until it is tried again regardless
 
     # The savepoint before a GPU cell is paused (autosave/before_pause.py).
     pause_unsaved_min_s: float = 1  # less work is not worth another cell's wait

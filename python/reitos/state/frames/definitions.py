@@ -18,9 +18,10 @@ import tokenize
 import types
 from collections.abc import Iterator, Sequence
 
+from reitos.analysis import parsing
 from reitos.analysis.names import codes
+from reitos.analysis.own_warnings import ignoring_warnings
 from reitos.state.common import generated_code
-from reitos.state.common.quiet_warnings import ignoring_warnings
 from reitos.state.frames import NotResumable
 from reitos.state.frames.code_map import CodeMap, disassemble
 from reitos.state.frames.syntax import Body, clone, located, replaced, walk_scope
@@ -83,13 +84,8 @@ def _requalified(code: types.CodeType, name: str) -> types.CodeType:
     return code.replace(**changes)  # type: ignore[arg-type]
 
 
-def _parse_quietly(text: str) -> ast.Module:
-    with ignoring_warnings():
-        return ast.parse(text)
-
-
 def _as_function(node: ast.Lambda) -> ast.FunctionDef:
-    [function] = ast.parse("def _(): pass").body
+    [function] = parsing.parse("def _(): pass").body
     assert isinstance(function, ast.FunctionDef)
     result = located(ast.Return(node.body), node.body)
     return located(replaced(function, name=LAMBDA, args=node.args, body=[result]), node)
@@ -104,7 +100,7 @@ class Definition:
     def __init__(self, code: types.CodeType, text: str) -> None:
         self.code, self.text = code, text
         header = "if 1:\n" * text[:1].isspace()  # dedenting would change columns and string literals
-        tree = _parse_quietly(header + text)
+        tree = parsing.parse(header + text)
         ast.increment_lineno(tree, code.co_firstlineno - 1 - bool(header))
         node = next((node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.Lambda))), None)
         if isinstance(node, ast.Lambda) and code.co_name == LAMBDA:
@@ -139,7 +135,7 @@ class Definition:
         inner = replaced(self.node, name=INNER_NAME, args=arguments, body=body, decorator_list=[], returns=None,
                          type_params=[])
         outer = replaced(inner, name="<closure>", args=parameters(free), body=[inner])
-        owner = replaced(ast.parse("class _: pass").body[0], name=self._class_name, body=[outer])
+        owner = replaced(parsing.parse("class _: pass").body[0], name=self._class_name, body=[outer])
         module = compile_quietly(ast.Module([located(owner, self.node)], []), self.code)
         code = next(code for code in codes(module) if code.co_name == INNER_NAME)
         name = self.code.co_name
@@ -193,7 +189,7 @@ def _index(source: str | ast.AST) -> tuple[list[str], dict[str, list[ast.Functio
         text = source if isinstance(source, str) else ast.unparse(source)
         if INDENTED_FUNCTION.match(text):  # the excerpt of a method, after a restore
             text = "if 1:\n" + text
-        tree = _parse_quietly(text)
+        tree = parsing.parse(text)
     except (SyntaxError, ValueError, AttributeError, RecursionError):  # or the tree was changed afterwards
         return [], functions
     for node in ast.walk(tree):

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 
 from reitos.state.common.reflection import class_name, own_modules
 
+REFUSALS_MAX = 64  # that are recorded for one variable
+
 
 @dataclass
 class Gap:
@@ -35,9 +37,19 @@ class Findings:
     gaps: dict[str, list[Gap]] = field(default_factory=dict)  # by the variable that they are saved with
     inexact: dict[int, tuple[object, str]] = field(default_factory=dict)  # by id(): the object, and why
     owners: dict[str, str] = field(default_factory=dict)  # variable -> library object with an unsaveable part
+    # By variable, and by the id() of each object that the encoder has refused: the trail that leads to it.
+    refusals: dict[str, dict[int, Sequence[object]]] = field(default_factory=dict)
     incomplete: dict[str, str] = field(default_factory=dict)  # variable -> why; see report_incomplete()
     kinds: set[str] = field(default_factory=set)  # the classes of the objects that were written
     classes: list[type] = field(default_factory=list)  # those classes themselves, until collecting() ends
+
+    def variable_with_placeholder(self, gap: Gap) -> str | None:
+        """Returns the variable that has the gap, if that is an object which is or holds a refused one."""
+        for variable, trails in self.refusals.items():
+            if any(each is gap for each in self.gaps.get(variable, ())):
+                is_refused = any(part is gap.trail[-1] for trail in trails.values() for part in trail)
+                return variable if is_refused else None
+        return None
 
 
 _current: Findings | None = None
@@ -52,6 +64,7 @@ def collecting() -> Iterator[Findings]:
     finally:
         _current.inexact.clear()  # a save's record must not keep the objects alive
         _current.gaps.clear()
+        _current.refusals.clear()
         _current.classes.clear()
         _current = outer
 
@@ -108,6 +121,12 @@ def report_unsaveable(variable: str, trail: Sequence[object]) -> None:
     """`trail` leads from the variable to the part. The last report counts, since a save may try other ways."""
     if _current is not None and variable not in _current.incomplete:
         _current.owners[variable] = _innermost_library_name(trail)
+
+
+def report_refusal(variable: str, trail: Sequence[object]) -> None:
+    """Records that trail[-1] is refused for what it is, and not because of one of its parts."""
+    if _current is not None and len(trails := _current.refusals.setdefault(variable, {})) < REFUSALS_MAX:
+        trails[id(trail[-1])] = list(trail)
 
 
 def report_incomplete(variable: str, why: str) -> None:

@@ -295,6 +295,8 @@ class Handlers:
         if not is_resource and not isinstance(error, Unsaveable) and substitutes.has_only_attributes(type(v)):
             return v, self.trimmed(self.attributes, v)
         findings.report_unsaveable(name, trail)
+        if id(v) not in self.cuts:
+            findings.report_refusal(name, trail)
         self.refused = id(error), class_name(type(v))[1]
         why = self.reason(path, error).removeprefix(f"{path}: ")
         path = f"{PART_PREFIX}{name}" if path == name else path

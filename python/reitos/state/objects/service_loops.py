@@ -20,7 +20,7 @@ import linecache
 import types
 from dataclasses import dataclass
 
-from reitos.state.common.quiet_warnings import ignoring_warnings
+from reitos.analysis import parsing
 from reitos.state.common.reflection import ABSENT
 from reitos.state.frames import frame_reader, liveness
 
@@ -90,8 +90,7 @@ def _is_between_work(call: ast.Call, loop: ast.While) -> bool:
 def _read_body(code: types.CodeType) -> list[ast.stmt]:
     """Returns the function's statements without its docstring, or none if its source cannot be read."""
     try:
-        with ignoring_warnings():
-            tree = ast.parse("".join(linecache.getlines(code.co_filename)))
+        tree = parsing.parse("".join(linecache.getlines(code.co_filename)))
     except (SyntaxError, ValueError):
         return []
     for node in ast.walk(tree):

@@ -3,7 +3,7 @@
 A *service* is a daemon thread that works for an object of a library, and waits in a service loop
 (service_loops.py). restored_threads.py starts it again. Its object must not change while it is encoded:
 
-1. Before the encoding, held() gives a thread that is at work some time to become idle.
+1. Before the encoding, held() gives the threads that are at work some time to become idle (common/waiting.py).
 2. A thread that waits for an event, a queue or a condition is parked: if its wait times out, it goes on only
    after the encoding. A notification still wakes it, so that a reducer can ask it to flush.
    If that happens to a thread that is saved, require_undisturbed() raises Disturbed, and the caller encodes
@@ -13,7 +13,9 @@ A *service* is a daemon thread that works for an object of a library, and waits 
 A savepoint keeps the services parked until it has also noted the state of their files, and saves only those.
 Otherwise, a row that a thread wrote meanwhile could be in both its saved queue and the file, or in neither.
 
-A thread that is no service, or stays at work, is refused like any other thread. For the main thread only.
+A thread that is no service, or stays at work, is refused like any other thread. So is one that waits where it
+cannot be parked, such as in a queue of multiprocessing, and no save waits for that one. For the main thread
+only.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ import collections
 import contextlib
 import functools
 import os
+import queue
 import sys
 import threading
 import time
@@ -34,8 +37,8 @@ from typing import Any
 
 from reitos import _state
 from reitos.patches.patching import Patch
-from reitos.state.common.own_time import OwnTime
-from reitos.state.common.reflection import lookup
+from reitos.state.common import waiting
+from reitos.state.common.reflection import is_a, lookup
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How
 from reitos.state.common.timers import timers
 from reitos.state.frames import frame_reader
@@ -154,6 +157,29 @@ def _as_waiting(thread: threading.Thread, innermost: types.FrameType) -> Service
     return service if service.is_still() else None
 
 
+def _waits_out_of_reach(thread: threading.Thread) -> bool:
+    """Returns whether the thread waits for its next piece of work in a call in which it cannot be parked."""
+    function = _function(thread)
+    innermost = _state.current_frames().get(thread.ident or 0)
+    if function is None or innermost is None:
+        return False
+    loop = service_loops.find(function.__code__)
+    callee = None
+    for frame, line in traceback.walk_stack(innermost):
+        if frame.f_code is function.__code__ and loop is not None and line in loop.waits:
+            if callee is not None:
+                return str(callee.f_globals.get("__name__")).startswith("multiprocessing.")
+            called = service_loops.resolve(loop.waits[line].func, frame)
+            return type(called) is types.MethodDescriptorType and called.__objclass__ is queue.SimpleQueue
+        callee = frame
+    return False
+
+
+def is_idle_service(value: Any) -> bool:
+    """Returns whether an object is a thread that a save could park now."""
+    return is_a(value, threading.Thread) and _may_be_service(value) and _find_idle(value) is not None
+
+
 # ---- holding them ----
 
 
@@ -205,24 +231,23 @@ def _try_to_park(thread: threading.Thread, stack: contextlib.ExitStack) -> Servi
     return service
 
 
-def _park_when_idle(thread: threading.Thread, patience: float, stack: contextlib.ExitStack) -> Service | None:
-    service = _try_to_park(thread, stack)
-    if service is None and thread not in _has_outlasted:
-        waited = OwnTime(2 * POLL_S)
-        while service is None and thread.is_alive() and waited.read() < patience:
-            time.sleep(POLL_S)
-            service = _try_to_park(thread, stack)
-    return service
-
-
-def _park_all(threads: list[threading.Thread], is_patient: bool, stack: contextlib.ExitStack) -> list[Service]:
+def _park_all(threads: list[threading.Thread], limit_s: float, stack: contextlib.ExitStack) -> list[Service]:
+    """Parks the services among the threads. Waits for all that are at work together, up to the save's limit."""
     services = []
-    for thread in filter(_may_be_service, threads):
-        if service := _park_when_idle(thread, timers.busy_thread_s if is_patient else AFTER_CELL_S, stack):
-            _has_outlasted.discard(thread)
-            services.append(service)
-        elif is_patient:
-            _has_outlasted.add(thread)
+    busy = list(filter(_may_be_service, threads))
+
+    def park_idle() -> bool:
+        for thread in list(busy):
+            if service := _try_to_park(thread, stack):
+                _has_outlasted.discard(thread)
+                services.append(service)
+                busy.remove(thread)
+            elif thread in _has_outlasted or not thread.is_alive() or _waits_out_of_reach(thread):
+                busy.remove(thread)
+        return not busy
+
+    if not waiting.poll(park_idle, limit_s) and limit_s != AFTER_CELL_S:
+        _has_outlasted.update(busy)
     return services
 
 
@@ -230,9 +255,9 @@ def _park_all(threads: list[threading.Thread], is_patient: bool, stack: contextl
 def parked() -> Iterator[None]:
     """Surrounds a savepoint, from before it notes the state of the files."""
     global _of_savepoint
-    with _savepoint_parking as stack:
+    with waiting.budget(), _savepoint_parking as stack:
         stack.callback(_pinned.clear)
-        _of_savepoint = _park_all(threading.enumerate(), True, stack)
+        _of_savepoint = _park_all(threading.enumerate(), timers.busy_thread_s, stack)
         try:
             yield
         finally:
@@ -243,10 +268,11 @@ def _park_for_encoding(stack: contextlib.ExitStack) -> list[Service]:
     _pinned.clear()
     if _of_savepoint is None:
         stack.callback(_pinned.clear)
-        return _park_all(threading.enumerate(), findings.are_wanted(), stack)
+        limit_s = timers.busy_thread_s if findings.are_wanted() else AFTER_CELL_S
+        return _park_all(threading.enumerate(), limit_s, stack)
     sleeping = [service for service in _of_savepoint if service.gate and service.is_still()]
-    waiting = [service.thread for service in _of_savepoint if service.gate is None]  # a flush may wake them
-    _of_savepoint[:] = sleeping + _park_all(waiting, True, _savepoint_parking)
+    wakeable = [service.thread for service in _of_savepoint if service.gate is None]  # as by a flush
+    _of_savepoint[:] = sleeping + _park_all(wakeable, timers.flush_s, _savepoint_parking)
     return [replace(service) for service in _of_savepoint]  # each encoding notes again which are saved
 
 

@@ -18,6 +18,7 @@ import time
 import warnings
 from typing import Any
 
+from reitos.analysis.own_warnings import users_filters
 from reitos.state.common.plain_data import loaded, plain, while_same
 from reitos.state.common.reflection import class_name, find
 from reitos.state.process import modules
@@ -56,10 +57,10 @@ def begin() -> None:
     start.update(process_settings())
 
 
-@while_same(lambda: warnings.filters)
+@while_same(users_filters)
 def capture_warnings() -> list[tuple[Any, ...]]:
     found = []
-    for action, message, category, module, line in vars(warnings)["filters"]:
+    for action, message, category, module, line in users_filters():
         texts = [r if r is None or isinstance(r, str) else (r.pattern, r.flags) for r in (message, module)]
         name = class_name(category)
         if find(*name) is category and plain(texts):

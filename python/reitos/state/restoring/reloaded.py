@@ -17,16 +17,15 @@ import inspect
 import json
 import math
 import os
-import re
 import sys
 import time
-import warnings
 import zlib
 from io import open as open_file  # the notebook may wrap the builtin one
 from pathlib import PurePath
 from types import FunctionType, ModuleType
 from typing import Any
 
+from reitos.analysis import parsing
 from reitos.state.common import continue_options, mark
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
@@ -40,8 +39,6 @@ PATHS_MAX = 200  # a larger value is summarized by its definition
 PREPARE_S = 0.1  # of CPU time in one call of prepare()
 ABSENT = object()
 DEFINITIONS = ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef
-PARSED_FILE = "<reitos definitions>"
-QUIET = "ignore", None, Warning, re.compile(PARSED_FILE), 0  # a filter of warnings
 GROWING = {"append", "extend", "add", "update", "setdefault", "insert"}  # methods of containers
 ENVIRONMENT_READERS = frozenset({"environ", "environb", "getenv", "expandvars", "expanduser", "gettempdir",
                                  "gethostname", "getcwd", "cwd", "home", "cpu_count", "sched_getaffinity"})
@@ -64,16 +61,10 @@ def read_source(module: str) -> bytes:
 
 
 def _parse(source: bytes) -> list[ast.stmt]:
-    """The import has shown the warnings. Only the main thread may use catch_warnings() to hide them."""
-    filters = vars(warnings)["filters"]
-    filters.insert(0, QUIET)
     try:
-        return ast.parse(source, PARSED_FILE).body
+        return parsing.parse(source).body
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return []  # the variables then count as redefined
-    finally:
-        with contextlib.suppress(ValueError):  # another thread has reset the filters
-            filters.remove(QUIET)
 
 
 class Definitions:
@@ -163,9 +154,16 @@ def _may_need_checksum(module: str, value: Any) -> bool:
     return has_objects and class_name(value)[0] == module
 
 
+def has_unprepared() -> bool:
+    """Returns whether prepare() has modules left to consider. For any thread."""
+    return not _considered.issuperset(list(baseline.state.imported_names))
+
+
 def prepare(seconds: float = PREPARE_S) -> None:
-    """From the timer's thread, while a cell runs: parses the modules that it has imported, so that its first
-    savepoint need not. It stops after `seconds` of CPU time. A save parses what is not prepared by then."""
+    """Parses the modules that a running cell has imported, so that its first savepoint need not.
+
+    It stops after `seconds` of CPU time. A save parses what is not prepared by then. For the main thread.
+    """
     deadline, is_own = time.thread_time() + seconds, functools.cache(modules.beside)
     for name in [name for name in list(baseline.state.imported_names) if name not in _considered]:
         if time.thread_time() >= deadline:

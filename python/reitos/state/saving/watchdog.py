@@ -8,6 +8,8 @@ in the save in these cases:
   variable. The save starts again without that variable, and a notice names it.
   Later saves leave the variable out until it is assigned again, and try it once a minute with lower limits.
 - Work outside of any variable, such as a search for files, exceeds ten times these limits. The save then fails.
+- A savepoint has waited `timers.savepoint_wait_s` in all, including the time in which any reducers have blocked
+  (common/waiting.py). It then fails. So that this leaves room, it retries only one variable that was given up.
 - An interrupt has arrived, and the save has not ended within `timers.interrupted_save_s`. The save then fails,
   and the next one is complete. If it was stuck in one object, later saves leave that variable out for a minute.
   The last save of a process that is stopping is not abandoned, because the stop has a deadline of its own.
@@ -25,17 +27,20 @@ import sys
 import threading
 import time
 import traceback
+import types
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, NoReturn, TypeVar
 
 from reitos import _state
 from reitos.patches.patching import Patch
-from reitos.state.common import held_interrupts, host_memory
+from reitos.state.common import held_interrupts, host_memory, waiting
 from reitos.state.common.event import Event
 from reitos.state.common.own_time import OwnTime
+from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.restored import RUNNING_CELL
 from reitos.state.common.timers import timers
 from reitos.state.daemon.streaming import StreamError
+from reitos.state.objects import findings
 from reitos.wording import stored_reasons
 from reitos.wording.messages import message
 
@@ -113,6 +118,31 @@ class _Progress:
         return None
 
 
+class _Blocking:
+    """Measures the time in which the main thread has blocked while no other thread of the process computed."""
+
+    def __init__(self) -> None:
+        self._own = OwnTime(TICK_S)
+        self._own_s = 0.0
+        self._cpu_s = time.process_time()
+
+    def read(self) -> float:
+        """Returns the seconds since the last call."""
+        own_s, cpu_s = self._own_s, self._cpu_s
+        self._own_s = self._own.read()
+        self._cpu_s = time.process_time()
+        return max(0.0, (self._own_s - own_s) - (self._cpu_s - cpu_s))
+
+
+def _is_in_reducer(innermost: types.FrameType | None) -> bool:
+    """Returns whether a save runs code of the user or of a library, and so is not waiting for the store."""
+    for frame, _ in traceback.walk_stack(innermost):
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package not in sys.stdlib_module_names:
+            return package != "reitos"
+    return False
+
+
 class Watchdog:
     """Watches the saves of one namespace. It does nothing in other threads than the main one."""
 
@@ -125,6 +155,7 @@ class Watchdog:
         self._is_watching = False
         self._has_ticks = False
         self._progress: _Progress | None = None
+        self._blocking = _Blocking()
         self._stop: _Stop | None = None  # that was raised in the present attempt
 
     def connect(self, interrupt_file: str, is_stopping: Callable[[], bool], log: Callable[[str], None]) -> None:
@@ -147,7 +178,8 @@ class Watchdog:
             return
         try:
             self._begin(may_tick)
-            yield
+            with waiting.budget(), saving_quietly():
+                yield
         except _Stop as stop:
             raise StreamError(stop.reason) from None
         finally:
@@ -155,6 +187,8 @@ class Watchdog:
             self._end()
 
     def _begin(self, may_tick: bool) -> None:
+        if findings.are_wanted():
+            self._blocking = _Blocking()
         self._is_watching = True
         if may_tick and _signal.getsignal(_state.WATCHDOG_SIGNAL) == _signal.SIG_DFL:
             self._has_ticks = True
@@ -202,12 +236,17 @@ class Watchdog:
 
     def _find_refused(self, variables: Mapping[str, object]) -> dict[str, str]:
         refused = {}
-        for name, given_up in list(self._given_up.items()):
+        retried = None  # in a savepoint, the value that has waited longest
+        for name, given_up in sorted(self._given_up.items(), key=lambda item: item[1].time):
             is_due = self._has_ticks and time.monotonic() - given_up.time >= timers.given_up_s
+            if retried is not None and not retried.matches(variables.get(name)):
+                is_due = False
             if not given_up.identity.matches(variables.get(name)):
                 del self._given_up[name]
             elif not is_due:
                 refused[name] = f"{name}: {given_up.reason}"
+            elif findings.are_wanted():
+                retried = given_up.identity
         return refused
 
     def note_saved(self, report: Mapping[str, tuple[str, str | None]]) -> None:
@@ -223,7 +262,7 @@ class Watchdog:
 
     # ---- inside a save ----
 
-    def _on_tick(self, number: int, frame: object) -> None:
+    def _on_tick(self, number: int, frame: types.FrameType | None) -> None:
         if not self._is_watching:
             return
         variable, steps, is_interrupted = _state.poll_watchdog()
@@ -235,6 +274,14 @@ class Watchdog:
             return
         if reason := self._progress.find_excess(self._share_of_limits(variable)):
             self._raise(reason, variable)
+        blocked_s = self._blocking.read()
+        if variable is not None and findings.are_wanted() and _is_in_reducer(frame):
+            self._charge(blocked_s)
+
+    def _charge(self, blocked_s: float) -> None:
+        """Adds to the savepoint's waiting, and ends it at the limit. That of a stopping process goes on."""
+        if waiting.charge(blocked_s) >= timers.savepoint_wait_s and not self._is_stopping():
+            self._raise(message("savepoint-waited-too-long", seconds=timers.savepoint_wait_s), None)
 
     def _share_of_limits(self, variable: str | None) -> float:
         if variable is None:
