@@ -183,8 +183,10 @@ def load_from(source: Source, name: str) -> Any:
         programs.provide_extension()
     except ImportError as error:
         raise RuntimeError(f"Cannot load saved variables in {sys.executable}: {error}") from error
+    from reitos.autosave import imports
     from reitos.state.restoring import extraction
 
+    imports.install()
     version, only_locals = _choose_version(source, name)
     namespace, place = extraction.new_namespace(), f"{source.path}:{version}"
     if source.script:

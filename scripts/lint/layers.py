@@ -164,6 +164,7 @@ PYTHON_ALLOWED = {
     "autosave/setup": f"modules analysis launch {STATE_BASE} state/saving state/restoring state/idling "
                       "isolation autosave",
     "autosave/rehearsal": f"modules isolation {STATE_BASE} state/saving state/restoring state/idling autosave",
+    "autosave/imports": f"modules {STATE_BASE} autosave/files autosave/checks autosave/setup",
     "autosave/status": f"modules {STATE_BASE} autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",

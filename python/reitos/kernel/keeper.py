@@ -15,6 +15,7 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any, cast
 
+from reitos.autosave import imports
 from reitos.autosave.command import Command
 from reitos.autosave.execution import Execution
 from reitos.autosave.files.activity import FileActivity
@@ -73,6 +74,7 @@ class Keeper:
         self.final_save = FinalSave(host, self.cells, self.notices, self.saver, self.autosave, self.changes)
         self.autosave.write_terms.job_end = lambda: self.stop_terms.job_end
         self.files = self.autosave.savepoints.files  # the undo log of the files that a cell writes
+        imports.install()
         self.carrier: Carrier | None = None  # with a mirror
         self.may_carry = True  # false if its files travel with GPU jobs
 

@@ -16,10 +16,11 @@ from typing import Any
 from reitos.patches.patching import Patch
 
 ModuleCallback = Callable[[Any], object]
+Executor = Callable[[Callable[[ModuleType], None], ModuleType], None]  # gets exec_module() and the module
 
 FINDER = Patch("sys.meta_path", "Loads an adapter with its library, and notes which packages are imported.")
-LOADER = Patch("exec_module() of the loader of an adapted module",
-               "Lets the adapter patch the module as the last step of its import.")
+LOADER = Patch("exec_module() of the loader of an adapted or restored module",
+               "Lets an adapter patch the module as the last step of its import, or a restore divert it.")
 EXECUTION = Patch("importlib._bootstrap._load_unlocked, _exec",
                   "Tells what an import changes in libraries from what a cell changes.")
 
@@ -31,6 +32,8 @@ class Dispatcher:
         self.observers: list[Callable[[str], None]] = []
         self.callbacks: dict[str, list[ModuleCallback]] = {}
         self.fallback_files: Mapping[str, str] = {}
+        self.may_have_executor: Callable[[str], bool] = lambda name: False
+        self.executor_of: Callable[[ModuleSpec], Executor | None] = lambda spec: None
 
     def install(self) -> None:
         if self not in sys.meta_path:
@@ -42,16 +45,28 @@ class Dispatcher:
     ) -> ModuleSpec | None:
         for observer in self.observers:
             observer(name)
-        if name not in self.callbacks and name not in self.fallback_files:
+        may_have_executor = self.may_have_executor(name)
+        if name not in self.callbacks and name not in self.fallback_files and not may_have_executor:
             return None
         finders = sys.meta_path[sys.meta_path.index(self) + 1 :]
         specs = (finder.find_spec(name, path, target) for finder in finders if hasattr(finder, "find_spec"))
         spec = next(filter(None, specs), None)
         if spec is None and name in self.fallback_files:
             spec = importlib.util.spec_from_file_location(name, self.fallback_files[name])
+        if spec is not None and may_have_executor and (executor := self.executor_of(spec)):
+            self._execute_through(executor, spec.loader)
         if spec is not None and spec.loader is not None and name in self.callbacks:
             self._call_back_after(spec.loader)
         return spec
+
+    def _execute_through(self, executor: Executor, loader: Any) -> None:
+        execute = loader.exec_module
+
+        def exec_module(module: ModuleType) -> None:
+            vars(loader).pop("exec_module", None)  # the module keeps its loader
+            executor(execute, module)
+
+        LOADER.replace(loader, "exec_module", exec_module)
 
     def _call_back_after(self, loader: Any) -> None:
         execute = loader.exec_module
@@ -98,6 +113,13 @@ def call_overdue() -> bool:
 def set_fallback_files(files: Mapping[str, str]) -> None:
     """These modules are loaded from the given files if no other finder has them."""
     _dispatcher.fallback_files = files
+    _dispatcher.install()
+
+
+def set_executor(may_apply: Callable[[str], bool], choose: Callable[[ModuleSpec], Executor | None]) -> None:
+    """Lets choose(spec) return a function that executes the module, for the names that `may_apply` accepts."""
+    _dispatcher.may_have_executor = may_apply
+    _dispatcher.executor_of = choose
     _dispatcher.install()
 
 

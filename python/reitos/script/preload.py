@@ -28,6 +28,7 @@ FOR_SAVING = (
 )
 FOR_CONTINUING = (
     "reitos.autosave.continuation",
+    "reitos.autosave.imports.session",
     "reitos.state.idling.idle",  # for stepping aside
 )
 

@@ -285,6 +285,8 @@ TEXTS = {
     "hosts-lack-shared-folder": "The hosts do not share the job's folder, so it continues only if each rank gets its earlier host and data folder. Name a shared one with -o.",
     "hosts-lack-shared-mirror": "The hosts do not share a mirror, so this job continues only if each rank gets its earlier host and data folder. Give all the same --mirror DIR.",
     "how-to-change-value": "To change a value all the same, assign it in another cell, and continue again.",
+    "import-file-disconnected": "One of your modules opens {path} when it is imported, and could not be connected to that file again ({why}). What it writes there from now on is lost.",
+    "import-files-unsettled": "The files and folders that your modules create when they are imported may be incomplete ({why}).",
     "inexact-continuation-raised": "it raised {error} when it continued without all of its state",
     "inexact-in-episode": "{why} in the middle of an episode",
     "input-changed": "{path} has changed",

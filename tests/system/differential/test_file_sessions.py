@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from drivers import Output
-from file_sessions import folders, histories
+from file_sessions import folders, histories, imports
 from file_sessions.runner import FULL, PARTIAL, Outcome, Run, Runner, judge
 from file_sessions.sessions import ITERATIONS, NAMES, generate
 from variations import quick_and_extended
@@ -33,6 +33,13 @@ def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
 @pytest.mark.parametrize("seed", quick_and_extended(range(30), range(3)))
 def test_no_content_is_lost_through_kills_pauses_going_back_and_edits(runner, seed):
     histories.check(runner, seed)
+
+
+@pytest.mark.parametrize("seed", quick_and_extended(range(len(imports.IMPORTS)), [0, 1]))
+def test_continuing_does_not_repeat_what_imports_do_to_files(runner, seed):
+    session = generate(seed, imports.choose(seed))
+    result = runner.run(session)
+    assert result.outcome is Outcome.EQUAL, f"{session}\n{result.detail}"
 
 
 def test_a_seed_decides_the_session():

@@ -27,6 +27,7 @@ from reitos.state.process import (
     jax_parts,
     modules,
     native_settings,
+    repeated_imports,
     secret_values,
     settings,
     shell_state,
@@ -108,7 +109,15 @@ def restore_running(then):
 
 
 def capture_own_modules():
-    return modules.sums() or None
+    return {**repeated_imports.awaited_sums(), **modules.sums()} or None
+
+
+def capture_import_folders():
+    return repeated_imports.capture_folders(capture_own_modules() or ())
+
+
+def restore_import_folders(folders):
+    repeated_imports.restore_folders(folders)
 
 
 def restore_own_modules(sums):
@@ -197,7 +206,7 @@ def restore_kept(state):
     kept = state
 
 
-EARLY = ("path", "elsewhere", "folder", "environment", "backend")
+EARLY = ("path", "elsewhere", "folder", "import_folders", "environment", "backend")
 OPTIONS = ("ipython", "figures", "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options",
            "jax", "native_settings")
 RELEASED = "keras", "keras_precision"  # in older images; library state has them now
@@ -267,6 +276,8 @@ def reset(state):
 def restore(state, shell=None, parts=PARTS):
     """Sets what was captured; returns what the user should know, as sentences."""
     notes = []
+    if parts is EARLY:
+        repeated_imports.note_saved(state.get("own_modules", {}), listed(state.get("modules", ())))
     if "modules" in state and "modules" in parts:
         state = {**state, "modules": mentioned(state["modules"], state.get("shell"))}
     for part in (*parts, *(RELEASED if "ipython" in parts else ())):

@@ -17,6 +17,7 @@ state_files = files(
   'packages.py',
   'patches.py',
   'registries.py',
+  'repeated_imports.py',
   'replaced_code.py',
   'scratch_folders.py',
   'secret_files.py',

@@ -16,6 +16,7 @@ from typing import Any
 from reitos import _state
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
 from reitos.state.objects import load_notes, restored_threads, substitutes
+from reitos.state.process import repeated_imports
 from reitos.state.restoring import saved_locals
 from reitos.state.restoring.detached_context import DetachedContext
 from reitos.state.restoring.global_reads import GlobalReads
@@ -159,6 +160,7 @@ def new_namespace() -> dict[str, Any]:
     return {"__name__": "__main__", "__builtins__": builtins}
 
 
+@repeated_imports.restoring()
 def extract(image: Sequence[int], names: Sequence[str], namespace: dict[str, Any], folder: str | None = None,
             only_locals: bool = False) -> Extracted:
     """`image`: its descriptor and those of its packs. `namespace`, from new_namespace(), gets the globals.
@@ -189,6 +191,7 @@ def _add_unbound(extraction: _Extraction, first: list[str]) -> bool:
     return bool(unbound)
 
 
+@repeated_imports.restoring()
 def extract_locals(image: Sequence[int], names: Sequence[str], namespace: dict[str, Any],
                    notes: list[str]) -> dict[str, Any]:
     """For a savepoint of this notebook, whose code reads the live `namespace`."""

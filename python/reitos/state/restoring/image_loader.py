@@ -7,7 +7,15 @@ from typing import Any
 
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, Report
 from reitos.state.objects import load_notes, open_files, restored_threads
-from reitos.state.process import ambient, library_state, modules, packages, scratch_folders, traits
+from reitos.state.process import (
+    ambient,
+    library_state,
+    modules,
+    packages,
+    repeated_imports,
+    scratch_folders,
+    traits,
+)
 from reitos.state.pytorch import displaced, process_groups
 from reitos.state.restoring import reloaded, starting_values
 from reitos.state.restoring.scratch_paths import ScratchPaths
@@ -59,6 +67,7 @@ def _select_device(state: dict[str, Any]) -> None:
 
 
 @restored_threads.deferred()
+@repeated_imports.restoring()
 def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, notes: list[str] | None = None,
          into: dict[str, Any] | None = None, packs: Sequence[int] = (), changes: Any = None,
          stay: dict[str, Any] | None = None) -> Report:

@@ -24,7 +24,7 @@ from reitos.state.common.mark import import_module
 from reitos.state.common.names import is_kernels
 from reitos.state.common.restored import CARRIED, Report
 from reitos.state.objects import load_notes, restored_threads
-from reitos.state.process import ambient, modules, packages
+from reitos.state.process import ambient, modules, packages, repeated_imports
 from reitos.state.restoring import reloaded, starting_values
 from reitos.state.saving.changes import OUTPUT, reached
 
@@ -172,7 +172,8 @@ class Late:
         with self.lock:
             try:
                 self.makers.add(me)
-                yield
+                with repeated_imports.restoring():
+                    yield
                 if not self.left and self.held:
                     self.finish()
             finally:

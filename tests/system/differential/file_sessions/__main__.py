@@ -12,6 +12,7 @@ from websocket import WebSocketTimeoutException
 TESTS = Path(__file__).resolve().parents[3]
 sys.path[:1] = [str(TESTS / "lib"), str(TESTS / "system/differential")]
 
+from file_sessions import imports  # noqa: E402
 from file_sessions.runner import Outcome, Result, Runner  # noqa: E402
 from file_sessions.sessions import NAMES, generate  # noqa: E402
 
@@ -20,15 +21,16 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("last", type=int, nargs="?", help="the last seed (default: the first)")
-    parser.add_argument("--operations", nargs="+", choices=NAMES, metavar="NAME",
+    parser.add_argument("--operations", nargs="+", choices=[*NAMES, *imports.IMPORTS], metavar="NAME",
                         help="use these in place of each seed's choice")
+    parser.add_argument("--imports", action="store_true", help="choose among the operations of imports.py")
     parser.add_argument("-v", "--verbose", action="store_true", help="also print the sessions that pass")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that the daemon is stopped
     counts, failed = collections.Counter(), []
     with Runner() as runner:
         for seed in range(args.first, (args.first if args.last is None else args.last) + 1):
-            session = generate(seed, args.operations)
+            session = generate(seed, imports.choose(seed) if args.imports else args.operations)
             try:
                 result = runner.run(session)
             except (AssertionError, WebSocketTimeoutException):  # an unexpected crash or a hang

@@ -91,12 +91,12 @@ def _entry(path, status, names):
 
 
 def describe(folder):
-    """Relative path -> Entry, without the notebook and what the undo has set aside."""
+    """Relative path -> Entry, without the notebook, bytecode and what the undo has set aside."""
     found, groups = {}, collections.defaultdict(list)
     for parent, folders, files in os.walk(folder):
         for path in (Path(parent, name) for name in folders + files):
             name = str(path.relative_to(folder))
-            if KEPT not in name and path.suffix != ".ipynb":
+            if KEPT not in name and path.suffix != ".ipynb" and "__pycache__" not in name:
                 found[name] = path.lstat()
                 groups[found[name].st_ino].append(name)
     return {name: _entry(Path(folder, name), status, tuple(sorted(groups[status.st_ino])))

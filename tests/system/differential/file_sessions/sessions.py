@@ -6,6 +6,7 @@ import textwrap
 from dataclasses import dataclass, replace
 from random import Random
 
+from file_sessions.imports import IMPORTS, with_import
 from file_sessions.operations import OPERATIONS, PRELUDE, Kind, pool_operation
 
 ITERATIONS = 8
@@ -76,13 +77,19 @@ def long_cell(operations, in_function):
     return f"def work():\n{indent(code)}work()\n" if in_function else code, cues
 
 
+def operation_named(name, random):
+    if name in IMPORTS:
+        return with_import(IMPORTS[name], random)
+    return pool_operation(random, ITERATIONS) if name == "pool" else OPERATIONS[name]
+
+
 def generate(seed, names=None):
     """`names` replaces the seed's choice of operations."""
     random = Random(seed)
     chosen = choose_operations(random)
     names, operations = names or chosen, []
     for name in names:
-        operation = pool_operation(random, ITERATIONS) if name == "pool" else OPERATIONS[name]
+        operation = operation_named(name, random)
         code = {part: text.replace("NAME", name) for part, text in vars(operation).items() if part != "kind"}
         operations.append(replace(operation, **code))
     setup = lines([*(f"os.mkdir({name!r})" for name in names), *(each.setup for each in operations)])

@@ -1,0 +1,13 @@
+imports_files = files(
+  '__init__.py',
+  'calls.py',
+  'descriptors.py',
+  'leftovers.py',
+  'programs.py',
+  'session.py',
+  'view.py',
+)
+foreach f : imports_files
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
+endforeach
+install_data(imports_files, install_dir: package_dir / 'autosave' / 'imports')

@@ -1,0 +1,113 @@
+"""Knows which imports only repeat those of an earlier process, so that autosave/imports can divert them.
+
+An import is repeated if a restore makes it. It is also repeated if the restored state had the module, as when a
+function imports it on first use, and that function is called again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator
+
+from reitos.state.common.event import Event
+
+
+class _Restores(threading.local):
+    """The restore that a thread is in."""
+
+    def __init__(self) -> None:
+        self.depth = 0
+        self.at_end: list[Callable[[], None]] = []
+
+
+_restores = _Restores()
+saved_sums: dict[str, int | None] = {}  # of the user's modules in the restored state; see modules.sums()
+_awaited: set[str] = set()  # the modules of that state that this process has not imported yet
+_folders: dict[str, str] = {}  # by module: the working directory at its first import
+_restored_folders: set[str] = set()  # the modules for which a saved state has given that
+files_returned: Event[[set[int]]] = Event()  # to a savepoint; with the descriptors that it has opened
+
+
+def note_saved(sums: dict[str, int | None], submodules: Iterable[str]) -> None:
+    """Records the modules of the state that is being restored.
+
+    Only `submodules` has those of a package without __init__.py.
+    """
+    saved_sums.clear()
+    saved_sums.update(sums)
+    _awaited.clear()
+    _awaited.update(name for name in (*sums, *submodules) if name not in sys.modules)
+
+
+def note_imported(name: str) -> None:
+    """Records that a module was imported again. A further import of it is the program's own wish."""
+    _awaited.discard(name)
+
+
+def awaited_sums() -> dict[str, int | None]:
+    """Returns the sums of the saved modules that this process has not imported. Its saves pass them on."""
+    return {name: known for name, known in saved_sums.items() if name in _awaited}
+
+
+def is_repeated(name: str) -> bool:
+    """Returns whether an import that this thread starts now is a repetition. A reload is not."""
+    if name in sys.modules:
+        return False
+    return _restores.depth > 0 or name in _awaited
+
+
+def note_search(name: str) -> None:
+    """Records the working directory of a module that is about to be imported for the first time."""
+    if name in _folders and is_repeated(name):
+        return
+    with contextlib.suppress(OSError):  # it was deleted
+        _folders[name] = sys.intern(os.getcwd())
+
+
+def capture_folders(names: Iterable[str]) -> dict[str, str] | None:
+    """Returns the way back to where each module was imported. It stays valid if the project is moved."""
+    try:
+        here = os.getcwd()
+    except OSError:
+        return None
+    return {name: os.path.relpath(_folders[name]) for name in names if _folders.get(name, here) != here} or None
+
+
+def restore_folders(folders: dict[str, str]) -> None:
+    """Takes the result of capture_folders(). Call it in the saved working directory."""
+    _folders.update((name, os.path.abspath(folder)) for name, folder in folders.items())
+    _restored_folders.update(folders)
+
+
+@contextlib.contextmanager
+def in_first_folder(name: str) -> Iterator[None]:
+    """Surrounds a repeated import, whose relative paths must mean the same again. Undoes its os.chdir()."""
+    here = os.open(os.curdir, os.O_PATH | os.O_CLOEXEC)
+    try:
+        if name in _restored_folders and os.path.isdir(_folders[name]):
+            os.chdir(_folders[name])
+        yield
+    finally:
+        os.fchdir(here)
+        os.close(here)
+
+
+def call_at_end(function: Callable[[], None]) -> None:
+    """Calls `function` when this thread's restore has given the modules their saved variables."""
+    assert _restores.depth > 0
+    _restores.at_end.append(function)
+
+
+@contextlib.contextmanager
+def restoring() -> Iterator[None]:
+    """Surrounds a restore, or a part of one. It may be nested."""
+    _restores.depth += 1
+    try:
+        yield
+    finally:
+        _restores.depth -= 1
+        while not _restores.depth and _restores.at_end:
+            _restores.at_end.pop()()

@@ -1,0 +1,214 @@
+"""A restore imports the user's modules again, and the files still end as under plain Python.
+
+test_file_sessions.py continues cells with these modules. Here are the other restores, and the modules that need
+what they write.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+from contextlib import closing
+
+import pytest
+from cli import BUILD, PYTHON, Cli
+from drivers import ReitosKernel, ReitosServer
+from file_sessions import folders
+from file_sessions.imports import HEAD, IMPORT, IMPORTS, PATH
+from file_sessions.operations import PRELUDE
+from file_sessions.sessions import ITERATIONS, indent, lines
+from long_cells import CUES, install_cues
+from variations import quick_and_extended
+from waiting import DEADLINE, wait_until
+
+RUN = "run", "train.py", "--resume"
+# The others keep a kernel awake: they hold a file open, or make a change that the trial restore refuses.
+SLEEPING = [f"import_{name}" for name in ("header", "pathlib", "replaces", "nested", "lazy", "queue")]
+LOOP = CUES + """
+import project
+for step in range(4):
+    {body}
+    save_if(step == 1)
+    kill_if(step == 2)
+"""
+
+
+def parts(names, part):
+    return lines(getattr(IMPORTS[name], part).replace("NAME", name) for name in names)
+
+
+def set_up(names):
+    prelude = PRELUDE.replace("from file_cues import cue, end_of\n", "")
+    made = lines(f"os.mkdir({name!r})" for name in names)
+    imports = lines(IMPORT.replace("NAME", name) for name in names)
+    return f"ITERATIONS = {ITERATIONS}\n{prelude}{made}{parts(names, 'setup')}{PATH}{imports}"
+
+
+def loop(names, steps, cues=""):
+    return f"for i in {steps!r}:\n" + indent(parts(names, "body") + cues)
+
+
+def plain_folder(folder, code):
+    subprocess.run([PYTHON, "-c", code], cwd=folder, check=True, timeout=DEADLINE)
+    return folders.describe(folder)
+
+
+def assert_same(expected, folder):
+    found = {name: entry for name, entry in folders.describe(folder).items()
+             if not name.startswith(("cue-", "train.py"))}
+    assert not folders.differences(expected, found)
+
+
+@pytest.fixture
+def cli():
+    with closing(Cli()) as made:
+        made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
+        yield made
+
+
+def test_a_script_continues_twice(cli, tmp_path):
+    names = list(IMPORTS)
+    expected = plain_folder(tmp_path, set_up(names) + loop(names, range(ITERATIONS)) + parts(names, "after"))
+    cues = "save_if(i in (1, 4), f'save{i}')\nkill_if(i in (2, 5), f'kill{i}')\n"
+    script = f"{CUES}\n" + set_up(names) + loop(names, range(ITERATIONS), cues) + parts(names, "after")
+    (cli.work / "train.py").write_text(script)
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli(*RUN, rc=-signal.SIGKILL)
+    assert "Continuing" in cli(*RUN).err
+    assert_same(expected, cli.work)
+
+
+def crash(kernel):
+    kernel.settle()
+    kernel.kill()
+
+
+def sleep(kernel):
+    def is_asleep():
+        model = kernel.model()
+        assert not model["awake"] or "%reitos keep" in model["awake"], model["awake"]
+        return model["state"] == "asleep"
+
+    kernel.run("%reitos keep off")
+    wait_until(is_asleep, "the kernel to sleep")
+    kernel.run("%reitos keep")
+
+
+@pytest.mark.parametrize("disturb", quick_and_extended([crash, ReitosKernel.stop, sleep], [crash]))
+def test_a_notebook_is_restored_between_cells(tmp_path, disturb):
+    """The second restore follows a process that has never imported the lazy module."""
+    names = SLEEPING if disturb is sleep else list(IMPORTS)
+    first, second = loop(names, range(4)), loop(names, range(4, ITERATIONS)) + parts(names, "after")
+    expected = plain_folder(tmp_path, set_up(names) + first + second)
+    with ReitosServer(spares=0, preload="json", sleep_after=int(disturb is sleep)) as server:
+        with ReitosKernel(server, "notebook") as kernel:
+            kernel.run("%reitos keep")
+            flush = "import_held.file.flush()" if "import_held" in names else ""
+            assert not kernel.run(set_up(names) + first + flush).error
+            for cell in "between = 1", second:
+                disturb(kernel)
+                assert not kernel.run(cell).error
+            assert_same(expected, kernel.folder)
+            assert not any("could not be connected" in notice.text for notice in kernel.notices)
+
+
+def kill_script(cli, module, body):
+    (cli.work / "project.py").write_text(HEAD + module)
+    (cli.work / "train.py").write_text(LOOP.format(body=body))
+    cli(*RUN, rc=-signal.SIGKILL)
+
+
+def test_what_is_missing_on_this_machine_is_made(cli):
+    """Each cache is read only after the import, or by something that no view can divert."""
+    (cli.work / "build.sh").write_text("echo 'WORD = 5' > local/built.py\n")
+    kill_script(cli, """\
+os.makedirs('local/empty', exist_ok=True)
+os.system('mkdir -p local/by_shell')
+Path('local/table').write_text('1')
+if not os.path.exists('cache'):
+    Path('cache').write_text('2')
+if not os.path.exists('local/fetched'):
+    os.system('echo 3 > local/fetched')
+shutil.rmtree('out', ignore_errors=True)
+os.makedirs('out/empty')
+os.system('sh build.sh')
+sys.path.append('local')
+import built
+def read():
+    assert all(map(os.path.isdir, ['local/empty', 'local/by_shell', 'out/empty']))
+    return [Path(name).read_text().strip() for name in ('local/table', 'cache', 'local/fetched')], built.WORD
+""", "print(step, *project.read())")
+    shutil.rmtree(cli.work / "local")
+    os.remove(cli.work / "cache")
+    os.rmdir(cli.work / "out/empty")
+    cli.env["REITOS_CONTINUE"] = "changed-outputs"
+    assert cli(*RUN).out.endswith("3 ['1', '2', '3'] 5\n")
+
+
+def test_nothing_of_the_diversion_stays_in_the_process(cli):
+    """A library that the module imports must not even see it."""
+    (cli.home / "site-packages/library.py").write_text("import os\nkept = [open, os.stat]\n")
+    cli.env["TMPDIR"] = str(cli.home / "tmp")
+    os.mkdir(cli.env["TMPDIR"])
+    kill_script(cli, """\
+import library
+from os import remove
+def write(text, open=open):
+    with open('log', 'a') as file: file.write(text)
+write('header ')
+def check():
+    assert {type(each) for each in (*library.kept, open, remove, os.stat)} == {type(len)}
+    assert 'imports' not in subprocess.Popen.__init__.__code__.co_filename.split('/')[-2]
+    assert not [name for name in os.listdir(os.environ['TMPDIR']) if name.startswith('tmp')]
+""", "project.check(); project.write(str(step))")
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "header 0123"
+
+
+def test_the_program_can_still_import_a_module_anew(cli):
+    kill_script(cli, "with open('log', 'a') as file: file.write('x')\ndel file", """\
+if step == 3:
+        import importlib, sys
+        importlib.reload(project)
+        del sys.modules['project']
+        import project""")
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "xxx"
+
+
+def test_a_module_is_imported_in_the_folder_of_its_first_import(cli):
+    (cli.work / "data").mkdir()
+    kill_script(cli, "os.makedirs('out', exist_ok=True)\n"
+                     "def log(row, file=open('log', 'w')): print(row, file=file, flush=True)",
+                "step or project.os.chdir('data'); project.log(step)")
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "0\n1\n2\n3\n"
+    assert sorted(os.listdir(cli.work / "data")) == ["cue-kill", "cue-save"]
+
+
+def test_loading_a_variable_leaves_the_files_of_its_run_alone(cli):
+    kill_script(cli, "open('log', 'w').close()\nclass Model: pass",
+                "model = project.Model(); print(step, file=open('log', 'a'), flush=True)")
+    env = {**cli.env, "PYTHONPATH": str(BUILD / "python"), "PATH": f"{BUILD}:{cli.env['PATH']}"}
+    subprocess.run([PYTHON, "-c", "import reitos; reitos.load('train.py', 'model')"], cwd=cli.work, env=env,
+                   check=True, timeout=DEADLINE)
+    assert (cli.work / "log").read_text() == "0\n1\n2\n"
+
+
+@pytest.mark.extended
+def test_large_files_maps_locks_and_the_working_directory(cli):
+    kill_script(cli, """\
+shutil.rmtree('out', ignore_errors=True); os.mkdir('out'); os.chdir('out')
+with open('large', 'a') as file: file.truncate(max(file.tell(), 300 << 20)); file.write('header')
+del file
+def prepare():
+    held = open('map', 'w+b'); held.truncate(4); fcntl.flock(held, fcntl.LOCK_EX)
+    return held, mmap.mmap(held.fileno(), 4)
+def put(step, held=prepare()):
+    held[1][step] = ord('a') + step
+    assert subprocess.call(['flock', '-n', 'map', 'true']) == 1
+""", "project.put(step)")
+    cli(*RUN)
+    assert (cli.work / "out/map").read_text() == "abcd"
+    assert not (cli.work / "out/out").exists()
+    assert (cli.work / "out/large").stat().st_size == (300 << 20) + len("header")
