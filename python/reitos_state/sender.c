@@ -7,7 +7,8 @@
  * snapshot and closes the socket: the daemon is gone, stalls or refuses the data, the clone is
  * killed, or the notebook needs the memory. The daemon then reports the save as failed.
  *
- * A shared stream needs no thread: its frames are laid out in the staging area (handover.h).
+ * A shared stream needs no thread: its frames are laid out in the staging area (handover.h). A save
+ * that is to replace a parked one uses a second area, and the two change roles if it succeeds.
  */
 #include "sender.h"
 
@@ -43,8 +44,10 @@ static struct {
     pid_t owner;
     _Atomic enum phase phase;
     int error; /* of the last save */
-    struct staging staging;
-    uint64_t serial; /* of a shared stream, or 0 */
+    struct staging areas[2];
+    bool current;      /* the index of the area of the last or running save */
+    bool is_replacing; /* the other area has the parked save that the running one is to replace */
+    uint64_t serial;   /* of a shared stream, or 0 */
     struct slice *frames;
     size_t count, capacity, cloned; /* the first `cloned` frames are the clone's */
     struct frame_writer writer;
@@ -54,6 +57,22 @@ static struct {
     uint64_t memory_max;
     int64_t checked_us;
 } sender;
+
+static struct staging *area(void)
+{
+    return &sender.areas[sender.current];
+}
+
+static struct staging *other_area(void)
+{
+    return &sender.areas[!sender.current];
+}
+
+/* Returns the socket of the save that the daemon would write if this process died. */
+static const struct own_fd *parked_socket(void)
+{
+    return sender.is_replacing ? &other_area()->socket : &area()->socket;
+}
 
 /* A forked process has neither the thread nor the staging area. */
 static enum phase current_phase(void)
@@ -68,17 +87,19 @@ static enum phase current_phase(void)
 /* A forked worker must neither hide the kernel's death nor keep the area's memory. */
 static void close_in_child(void)
 {
-    own_fd_close(&sender.staging.socket);
-    own_fd_close(&sender.staging.file);
+    for (size_t i = 0; i < COUNTOF(sender.areas); i++) {
+        own_fd_close(&sender.areas[i].socket);
+        own_fd_close(&sender.areas[i].file);
+    }
 }
 
 static void finish(int error)
 {
     assert(sender.phase != IDLE);
     if (error) /* the socket may still refer to its pages */
-        staging_release(&sender.staging);
+        staging_release(area());
     else
-        staging_finish(&sender.staging);
+        staging_finish(area());
     free(STEAL(sender.frames));
     sender.count = sender.capacity = sender.cloned = 0;
     sender.error = error;
@@ -137,7 +158,7 @@ static void *run_thread(void *unused)
 
 static bool stage_number(uint64_t number)
 {
-    char *space = staging_take(&sender.staging, sizeof number);
+    char *space = staging_take(area(), sizeof number);
     if (space)
         put_le64(space, number);
     return space != NULL;
@@ -145,7 +166,7 @@ static bool stage_number(uint64_t number)
 
 bool sender_begin(size_t staged, bool keep, uint64_t spare, uint64_t serial)
 {
-    struct staging *s = &sender.staging;
+    struct staging *s = area();
     if (current_phase() != IDLE)
         return false;
     if (!serial && s->file.is_set && !s->is_held) /* new private pages are faster */
@@ -185,7 +206,7 @@ int sender_add_staged(const void *data, size_t len)
 {
     if (sender.serial && !stage_number(len))
         return ENOBUFS;
-    const void *copy = staging_copy(&sender.staging, data, len);
+    const void *copy = staging_copy(area(), data, len);
     if (!copy)
         return ENOBUFS;
     add_frames(copy, len);
@@ -195,14 +216,14 @@ int sender_add_staged(const void *data, size_t len)
 void sender_flush(void)
 {
     assert(sender.phase == LISTING);
-    staging_flush(&sender.staging);
+    staging_flush(area());
 }
 
 char *sender_add_space(size_t len)
 {
     if (sender.serial && !stage_number(len))
         return NULL;
-    char *space = staging_take(&sender.staging, len);
+    char *space = staging_take(area(), len);
     if (space)
         add_frames(space, len);
     return space;
@@ -228,7 +249,7 @@ static int hand_over(void)
         finish(0);
         return ENOBUFS;
     }
-    staging_hand_over(&sender.staging, sender.serial, socket);
+    staging_hand_over(area(), sender.serial, socket);
     sender.error = 0;
     sender.phase = IDLE;
     return 0;
@@ -261,32 +282,65 @@ static PyObject *sender_status(PyObject *self, PyObject *unused)
     (void)self, (void)unused;
     if (current_phase() != IDLE)
         return PyLong_FromLong(EINPROGRESS);
-    return PyLong_FromLong(sender.staging.has_given_up ? ENOMEM : sender.error);
+    return PyLong_FromLong(area()->has_given_up ? ENOMEM : sender.error);
 }
 
 static enum handover current_handover(void)
 {
-    return current_phase() == IDLE ? handover_state(&sender.staging.socket) : HANDOVER_NONE;
+    return current_phase() == IDLE ? handover_state(&area()->socket) : HANDOVER_NONE;
+}
+
+static bool has_parked_socket(void)
+{
+    return current_phase() == IDLE || sender.is_replacing;
 }
 
 static PyObject *handover_status(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    return PyLong_FromLong(current_handover());
+    return PyLong_FromLong(has_parked_socket() ? handover_state(parked_socket()) : HANDOVER_NONE);
 }
 
 static PyObject *write_parked(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    if (current_phase() == IDLE)
-        handover_write(&sender.staging.socket);
+    if (has_parked_socket())
+        handover_write(parked_socket());
     Py_RETURN_NONE;
 }
 
 static PyObject *withdraw_parked(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    return PyBool_FromLong(current_phase() == IDLE && handover_withdraw(&sender.staging.socket));
+    return PyBool_FromLong(current_phase() == IDLE && handover_withdraw(&area()->socket));
+}
+
+static PyObject *begin_replacement(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    if (current_handover() != HANDOVER_PARKED)
+        Py_RETURN_FALSE;
+    assert(!sender.is_replacing);
+    sender.is_replacing = true;
+    sender.current = !sender.current;
+    Py_RETURN_TRUE;
+}
+
+static PyObject *end_replacement(PyObject *self, PyObject *is_accepted)
+{
+    (void)self;
+    bool is_parked = current_handover() == HANDOVER_PARKED;
+    if (!sender.is_replacing) /* in a forked process */
+        Py_RETURN_FALSE;
+    assert(sender.phase == IDLE);
+    sender.is_replacing = false;
+    if (is_accepted == Py_True && is_parked && handover_withdraw(&other_area()->socket))
+        Py_RETURN_TRUE;
+    handover_write(&other_area()->socket);
+    handover_withdraw(&area()->socket);
+    staging_release(area());
+    sender.current = !sender.current;
+    Py_RETURN_FALSE;
 }
 
 struct progress {
@@ -299,11 +353,11 @@ static bool is_daemon_reading(struct progress *p)
 {
     if (current_handover() != HANDOVER_WRITING)
         return false;
-    off_t offset = lseek(own_fd_get(&sender.staging.file), 0, SEEK_CUR);
+    off_t offset = lseek(own_fd_get(&area()->file), 0, SEEK_CUR);
     *p = (struct progress){offset, offset == p->offset ? p->stalled_ms + 1 : 0};
     if (p->stalled_ms <= sender.writer.timeout_ms)
         return true;
-    staging_release(&sender.staging);
+    staging_release(area());
     sender.error = ETIMEDOUT;
     return false;
 }
@@ -341,22 +395,45 @@ static bool parse_groups(PyObject *list, struct memory_groups *ret)
     return true;
 }
 
+/* Prepares the second area once a save is parked, and keeps it for as long as it fits. */
+static void hold_other_area(size_t bytes, uint64_t spare, const struct memory_groups *groups,
+                            bool fits)
+{
+    struct staging *other = other_area();
+    if (!fits || !area()->file.is_set || !area()->is_held) {
+        staging_release(other);
+        return;
+    }
+    if (!other->base && current_handover() != HANDOVER_PARKED)
+        return;
+    staging_hold(other, bytes, spare, memcpy(xmalloc(sizeof *groups), groups, sizeof *groups),
+                 true);
+    if (!other->file.is_set)
+        staging_release(other);
+}
+
 static PyObject *hold_staging(PyObject *self, PyObject *args)
 {
     unsigned long long bytes, spare;
     PyObject *list = NULL;
-    int share = 0;
+    int share = 0, fits_two = 0;
     (void)self;
-    if (!PyArg_ParseTuple(args, "KK|O!p:hold_staging", &bytes, &spare, &PyList_Type, &list, &share))
+    if (!PyArg_ParseTuple(args, "KK|O!pp:hold_staging", &bytes, &spare, &PyList_Type, &list, &share,
+                          &fits_two))
         return NULL;
     autofree struct memory_groups *groups = xcalloc(1, sizeof *groups);
     if (list && !parse_groups(list, groups))
         return NULL;
     bool is_idle = current_phase() == IDLE;
-    if (bytes == 0)
-        sender.staging.is_held = false;
-    else if (is_idle)
-        staging_hold(&sender.staging, bytes, spare, STEAL(groups), share);
+    if (bytes == 0) {
+        area()->is_held = false;
+        other_area()->is_held = false;
+    } else if (is_idle) {
+        struct memory_groups same = *groups;
+        staging_hold(area(), bytes, spare, STEAL(groups), share);
+        if (!sender.is_replacing)
+            hold_other_area(bytes, spare, &same, fits_two);
+    }
     return PyBool_FromLong(is_idle);
 }
 
@@ -368,34 +445,35 @@ static PyObject *lock_staging(PyObject *self, PyObject *args)
         return NULL;
     if (current_phase() != LISTING)
         Py_RETURN_FALSE;
-    return PyBool_FromLong(staging_lock(&sender.staging, (char *)(uintptr_t)address, len));
+    return PyBool_FromLong(staging_lock(area(), (char *)(uintptr_t)address, len));
 }
 
 static PyObject *unlock_staging(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
     if (current_phase() == LISTING)
-        staging_unlock(&sender.staging);
+        staging_unlock(area());
     Py_RETURN_NONE;
 }
 
 static PyObject *staging_area(PyObject *self, PyObject *unused)
 {
-    const struct staging *s = &sender.staging;
+    const struct staging *s = area();
     (void)self, (void)unused;
     if (current_phase() != IDLE)
         Py_RETURN_NONE;
-    return Py_BuildValue("(KnNni)", (unsigned long long)(uintptr_t)s->base, (Py_ssize_t)s->size,
-                         PyBool_FromLong(s->is_held), (Py_ssize_t)s->resident,
-                         own_fd_get(&s->file));
+    return Py_BuildValue("(KnNnin)", (unsigned long long)(uintptr_t)s->base, (Py_ssize_t)s->size,
+                         PyBool_FromLong(s->is_held), (Py_ssize_t)s->resident, own_fd_get(&s->file),
+                         (Py_ssize_t)other_area()->resident);
 }
 
 static PyObject *release_staging(PyObject *self, PyObject *unused)
 {
     (void)self, (void)unused;
-    if (current_phase() != IDLE || current_handover() != HANDOVER_NONE)
+    if (current_phase() != IDLE || current_handover() != HANDOVER_NONE || sender.is_replacing)
         Py_RETURN_FALSE;
-    staging_release(&sender.staging);
+    staging_release(area());
+    staging_release(other_area());
     Py_RETURN_TRUE;
 }
 
@@ -409,9 +487,15 @@ int sender_register(PyObject *module)
         {"handover_status", handover_status, METH_NOARGS, "handover_status(): see handover.h."},
         {"write_parked", write_parked, METH_NOARGS, "write_parked(): see handover.h."},
         {"withdraw_parked", withdraw_parked, METH_NOARGS, "withdraw_parked(): see handover.h."},
+        {"begin_replacement", begin_replacement, METH_NOARGS,
+         "begin_replacement(): gives the next save the other area. False unless one is parked."},
+        {"end_replacement", end_replacement, METH_O,
+         "end_replacement(is_accepted): True if the new save has taken the parked one's place. "
+         "Otherwise the daemon writes the parked one, and never the new one."},
         {"hold_staging", hold_staging, METH_VARARGS,
-         "hold_staging(bytes, spare, groups=[], share=False): see staging.h. False if it is in use."
-         " 0 bytes end the hold. A control group is (folder in bytes, is version 2, limit)."},
+         "hold_staging(bytes, spare, groups=[], share=False, fits_two=False): see staging.h. False "
+         "if it is in use. 0 bytes end the hold. A control group is (folder in bytes, is version "
+         "2, limit)."},
         {"lock_staging", lock_staging, METH_VARARGS,
          "lock_staging(address, size): see staging.h. False outside a save."},
         {"unlock_staging", unlock_staging, METH_NOARGS, "unlock_staging(): see staging.h."},

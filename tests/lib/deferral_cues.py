@@ -4,6 +4,7 @@
 "STEP/RANK" first. No undo concerns that folder.
 """
 
+import gzip
 import json
 import os
 import random
@@ -12,10 +13,12 @@ import socket
 import struct
 import sys
 import time
+from pathlib import Path
 
 from reitos.autosave import service
 from reitos.kernel import kernel
-from reitos.state.daemon import save_queue, sender, streaming
+from reitos.resources import group_kill
+from reitos.state.daemon import sender, snapshot_plan, streaming
 
 STORE_S = 120
 COPY_S = 0.003  # roughly, for the tests' arrays
@@ -107,7 +110,6 @@ def kill_program():
 
 
 def kill_store():
-    save_queue.HANDOVER_S = 1  # an exit would wait a minute for another process to take the store
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe:
         probe.connect(kernel.keeper.link.path)
         pid = struct.unpack("3i", probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
@@ -134,6 +136,44 @@ def kill_program_in_copy():
     delay = random.Random(random.random()).uniform(0.0005, COPY_S)
     _before_copy(lambda: signal.setitimer(signal.ITIMER_REAL, delay))
     kernel.keeper.saver.send = lambda *arguments: kill_program()
+
+
+def fail_in_copy():
+    _before_copy(fail)
+
+
+def interrupt_in_copy():
+    def interrupt():
+        raise KeyboardInterrupt
+
+    _before_copy(interrupt)
+
+
+def write_in_copy():
+    """As another thread would, for a signal or for lack of memory."""
+    policy = kernel.keeper.saver.streaming
+    _before_copy(lambda: (sender.write_deferred(), vars(policy).pop("plan")))
+
+
+def open_unsaveable():
+    sys.modules["__main__"].held = gzip.open(".cache/samples.gz", "wt")  # noqa: SIM115 - the loop uses it
+
+
+def lack_memory_for_two():
+    snapshot_plan.Process.fits_two_areas = lambda self, size: False
+
+
+def share_oom_group():
+    """Reads a mock of /proc and /sys, in which all processes are killed together."""
+    includes = group_kill.includes
+    group_kill.includes = lambda pid: includes(pid, Path(".cache/root"))
+
+
+def hold():
+    """Waits until the test has removed the file that this creates."""
+    marker = Path(".cache/held")
+    marker.touch()
+    _wait(lambda: not marker.exists())
 
 
 def copy_status():

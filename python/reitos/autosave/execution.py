@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -21,6 +22,7 @@ from reitos.state.common import native_files
 from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
+from reitos.state.daemon.save_queue import Save
 from reitos.state.objects import open_files, temporary_folders
 from reitos.state.process import repeated_imports
 from reitos.state.saving.cell_tracker import CellTracker
@@ -96,6 +98,21 @@ class Standing(NamedTuple):
     writable_files: list[str]
     timeline: Timeline
     exact_log: str | None  # a folder
+    last_taken: tuple[float, dict[str, Any]] | None
+
+
+class Worth(enum.IntEnum):
+    """A deferred savepoint gives way only to one that is worth at least as much."""
+
+    SNAPSHOT = enum.auto()
+    INEXACT = enum.auto()
+    EXACT = enum.auto()
+
+    @classmethod
+    def of(cls, obstacle: str | None) -> Worth:
+        if obstacle is None:
+            return cls.EXACT
+        return cls.INEXACT if isinstance(obstacle, Inexact) else cls.SNAPSHOT
 
 
 class Execution:
@@ -117,6 +134,8 @@ class Execution:
         self.where: str | None = None  # of the last savepoint that it can continue from
         self.time = ""
         self.durable_time = ""  # while that savepoint is deferred: the time of the last one on disk
+        self._stored: tuple[str | None, str] = None, ""  # `where` and `time` of the last one known to be there
+        self._has_lost_last = False  # so they describe that one
         self._last_log = ""  # the name of the last undo log that a savepoint has started
         self.continued_from = 0  # the version of a savepoint
         self._created_ns = time.time_ns()  # tells two attempts from the same savepoint apart
@@ -216,9 +235,9 @@ class Execution:
         if self._loss:
             self._loss_name = self._loss["name"]
 
-    def describe_progress(self) -> dict[str, Any]:
+    def describe_progress(self, taken_at: float) -> dict[str, Any]:
         """For the record of the savepoint that is being taken."""
-        details = {"time": moment(time.time()), "counters": self.counters, "output": self.read_last_line(),
+        details = {"time": moment(taken_at), "counters": self.counters, "output": self.read_last_line(),
                    "origin": self.origin, "continued_from": self.continued_from,
                    "attempt": f"{self._created_ns:x}"}
         if self.counters is not None:
@@ -278,7 +297,7 @@ class Execution:
     def standing(self) -> Standing:
         """Returns what return_to() needs, should the next savepoint be withdrawn."""
         return Standing(self.last_name, self._last_log, self.where, self.time, self.inexact, self.caveat,
-                        self.writable_files, self.timeline.copy(), self.unsaved.log)
+                        self.writable_files, self.timeline.copy(), self.unsaved.log, self.last_taken)
 
     def return_to(self, standing: Standing) -> None:
         """Forgets the last savepoint, which the store will never see. The next one takes its name and point."""
@@ -294,9 +313,21 @@ class Execution:
         self.caveat = standing.caveat
         self.writable_files = standing.writable_files
         self.timeline = standing.timeline
+        self.last_taken = standing.last_taken
         self._on_change()
 
-    def on_encoded(self, where: str, obstacle: str | None) -> dict[str, bool]:
+    def note_outcome(self, place: tuple[str | None, str], is_stored: bool) -> None:
+        """Keeps `where` and `time` from describing an exact savepoint that the store lacks. For any thread."""
+        if is_stored:
+            self._stored = place
+        else:
+            self._has_lost_last = True
+        if self._has_lost_last and (self.where, self.time) != self._stored:
+            self.where, self.time = self._stored
+            self.durable_time = ""
+            self._on_change()
+
+    def on_encoded(self, where: str, obstacle: str | None, is_successor: bool = False) -> dict[str, bool]:
         """Returns the names that the savepoint takes (True) and releases (False)."""
         first, second, snapshot = savepoint_names(self.key)
         self.obstacle = obstacle
@@ -306,12 +337,15 @@ class Execution:
             return {} if self.inexact else {snapshot: True}
         self.inexact = obstacle
         if self._written:
-            self._files.start_log(self._written, open_files.saved or {}, not obstacle, self.point)
+            self._files.start_log(self._written, open_files.saved or {}, not obstacle, self.point, is_successor)
             self._last_log = self._written["log"]
         if obstacle:
             return {snapshot: True}
         if self._written:
             self.unsaved.restart(self._files.find_log(self._written["log"]), self.work.seconds)
+        if not self.has_progressed:  # it may have continued from one
+            self._stored = self.where, self.time
+        self._has_lost_last = False
         self.where, self.time = where, time.strftime("%H:%M")
         self.last_name = second if self.last_name == first else first
         self.has_progressed = True
@@ -332,20 +366,34 @@ class AutosaveRecord(Savepoint):
         self._execution, self._where, self._find_obstacle = execution, where, find_obstacle
         self.resumable = False
         self.is_encoded = False
+        self.worth = Worth.SNAPSHOT
+        self._place: tuple[str | None, str] = None, ""
+        self.admit: Callable[[str | None], bool] = lambda obstacle: False  # whether it is a successor
         self.decide_deferral: Callable[[bool], bool] = lambda is_exact: False  # see durability.py
-        self._progress = execution.describe_progress()
+        self._taken_at = time.time()
+        self._progress = execution.describe_progress(self._taken_at)
+
+    @staticmethod
+    def on_outcome(save: Save, is_stored: bool) -> None:
+        """Tells an exact savepoint's execution whether it is stored. For SaveQueue.outcome."""
+        record = save.cell
+        if isinstance(record, AutosaveRecord) and record.resumable:
+            record._execution.note_outcome(record._place, is_stored)
 
     def record(self, notes: list[str]) -> dict[str, Any]:
         obstacle = self._find_obstacle()
+        is_successor = self.admit(obstacle)
+        self.worth = Worth.of(obstacle)
         self.resumable = obstacle is None
         self.is_encoded = True
         self.may_defer = self.decide_deferral(self.resumable)
-        self.autosave_names = self._execution.on_encoded(self._where, obstacle)
+        self.autosave_names = self._execution.on_encoded(self._where, obstacle, is_successor)
+        self._place = self._execution.where, self._execution.time
         self.timeline_name = str(self._execution.point or "")
         details: dict[str, Any] = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle,
                                    **self._progress}
         if self.resumable:
-            self._execution.last_taken = time.time(), self._progress
+            self._execution.last_taken = self._taken_at, self._progress
         details["where_message"] = to_record(self._where)
         if obstacle is not None:
             details["obstacle_message"] = to_record(obstacle)

@@ -220,6 +220,12 @@ class Protection:
                 self._on_rehearsed(outcome)
         self._update()
 
+    def review_saves(self) -> None:
+        """Updates the verdict if a save has failed since the last poll."""
+        self._saver.health.review_saves()
+        if self._queue.unread_failure and not self._is_closed:
+            self._update()
+
     def _has_lasted(self) -> bool:
         return time.monotonic() - self._started >= timers.rehearsal_after_s
 
@@ -255,8 +261,9 @@ class Protection:
         cause = self._cause
         if cause and not (has_savepoint and code_of(cause) in LONG_ITERATION_CODES):
             found.append(Verdict(UNPROTECTED, cause))
-        if self._queue.complaint and self._execution.has_saved:
-            found.append(Verdict(UNPROTECTED, message("state-unsaved", why=self._queue.complaint)))
+        complaint = self._queue.complaint or self._queue.unread_failure
+        if complaint and self._execution.has_saved:
+            found.append(Verdict(UNPROTECTED, message("state-unsaved", why=complaint)))
         delay = self.rehearsals.delay if is_enabled() else message("check-off")
         found.append(self._execution.loaded or Verdict(UNCHECKED, delay))
         worst = min(found, key=lambda each: verdict.WORST_FIRST.index(each.state))

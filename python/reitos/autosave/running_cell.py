@@ -109,8 +109,8 @@ class Ranks(Protocol):
     def find_obstacle(self) -> str | None:
         """Returns why the ranks cannot continue from the savepoint that they are taking, or None."""
 
-    def part(self, is_resumable: bool) -> None:
-        """Reports the outcome of this rank's save to the others."""
+    def part(self, is_resumable: bool) -> bool:
+        """Reports this rank's save to the others. Returns whether all have taken an exact savepoint."""
 
     def can_save(self) -> bool:
         """Returns whether all ranks may still take a savepoint."""
@@ -658,7 +658,7 @@ class RunningCell:
         if self.execution.inexact:
             return  # an inexact savepoint is worth more
         if self.durability.holds_exact:
-            return  # so is an exact one, whose memory the snapshot would need
+            return  # so is an exact one, which would have to be written first
         if self.interruption.is_waiting:
             return  # it waits only for a savepoint that the cell can continue from
         if self.ranks:
@@ -709,8 +709,7 @@ class RunningCell:
             except BaseException as error:  # a reducer of the notebook may raise anything
                 self._report_failed_save(record, error)
             finally:
-                self.durability.after_save(record, started)
-                self._end_save(record.resumable)
+                self._end_save(record, started)
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
             self._review_interval(frames, was_writing)
@@ -750,12 +749,16 @@ class RunningCell:
         self._decline(obstacle)
         self._queue.record_failure(record, text_of(error))
 
-    def _end_save(self, is_resumable: bool) -> None:
+    def _end_save(self, record: AutosaveRecord, started: float) -> None:
         """Cleans up after any save. A stopping process exits here, unless a later iteration may do better."""
         self.namespace.pop(VARIABLE, None)
-        if self.ranks:
-            self.ranks.part(is_resumable)
-        if self._exit is not None and (is_resumable or not self.is_in_loop()):
+        self.durability.review_successor(record)
+        is_complete = False
+        try:
+            is_complete = self.ranks.part(record.resumable) if self.ranks else True
+        finally:
+            self.durability.after_save(record, started, is_complete)
+        if self._exit is not None and (record.resumable or not self.is_in_loop()):
             self.preemption.confirm_return()
             self._exit()
         self.saving = False

@@ -22,6 +22,7 @@ from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, SUSPENDED, ContinuedOutput, read_preemption_ticket
 from reitos.autosave.corrections.policy import Policy
 from reitos.autosave.durability import WriteTerms
+from reitos.autosave.execution import AutosaveRecord
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.inputs.recorder import Recorder
@@ -134,6 +135,7 @@ class Autosaver:
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
         self.write_terms = WriteTerms()
+        queue.outcome.subscribe(AutosaveRecord.on_outcome)
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
         Recorder(self._file_recorder.activity, files.data).install()

@@ -149,6 +149,14 @@ class Keeper:
         self.saver.health.start()
         self.saver.health.await_probe()
 
+    def name_store_loss(self, reason: str) -> None:
+        """Sets the reason that is given for saves that are lost with the store's process."""
+        self.queue.loss_reason = reason
+
+    def note_store_death(self) -> None:
+        """Reports the saves that a killed store's process has taken with it. For any thread."""
+        self.saver.health.review_saves(has_store_died=True)
+
     def poll(self) -> None:
         """Handles the messages that the store has sent."""
         self.link.take_in()

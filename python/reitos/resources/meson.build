@@ -4,6 +4,7 @@ resources_files = files(
   'broker_request.py',
   'cgroup.py',
   'gate.py',
+  'group_kill.py',
   'pool_cuda.py',
   'private_pools.py',
   'resource_reports.py',

@@ -141,7 +141,8 @@ def main() -> None:
         from reitos.script.step_watch import StepWatch
         if seat:  # now, while no module beside the script can hide one of Python's
             from reitos.script.stepping.leaving import Leaving
-        run = Run(script, file, data, kernel, int(control), interval, step.rank if step else None)
+        options = runs.beside(file.path, file.name, data, mirror or "none").options
+        run = Run(script, file, data, kernel, int(control), options, interval, step.rank if step else None)
         if step and step.is_discarded:
             if step.seals:
                 step_files.seal(step.path, Attempt(step.attempt))

@@ -9,7 +9,6 @@ change the exit status. After SIGTERM, the stop's own deadline may cut any of th
 from __future__ import annotations
 
 import contextlib
-import socket
 import threading
 from typing import TYPE_CHECKING
 
@@ -19,6 +18,7 @@ from reitos.kernel.final_save import KERNELS_SHARE
 from reitos.kernel.keeper import Keeper
 from reitos.script import mirror_wait, report, stale_savepoint
 from reitos.script.run_file import RunFile
+from reitos.script.store_process import EXIT_S, StoreProcess
 from reitos.state.common.record import Cell, text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -28,8 +28,6 @@ from reitos.wording.messages import has_code, message
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
     from reitos.script.results.label import Label
-
-STORE_EXIT_S = 150  # the mirror gets two minutes
 
 
 def savepoint_names(keeper: Keeper) -> list[str]:
@@ -48,12 +46,12 @@ def has_durable_savepoint(keeper: Keeper) -> bool:
 
 
 class Ending:
-    """For the main thread, except where noted. `control` is the socket of the store's process."""
+    """For the main thread, except where noted."""
 
-    def __init__(self, keeper: Keeper, file: RunFile, control: int) -> None:
+    def __init__(self, keeper: Keeper, file: RunFile, store: StoreProcess) -> None:
         self._keeper = keeper
         self._file = file
-        self.control = socket.socket(fileno=control)
+        self._store = store
         self.finishing = threading.Lock()  # held while a finished run is sent, so that SIGTERM waits for it
         self.spans_hosts = False  # such a job's ranks wait for the mirror in their own way
         self.is_finished = False
@@ -166,7 +164,7 @@ class Ending:
         """Says how far the main thread has got. For the timer's thread, which is about to end the process."""
         notice = self._overdue_notice
         if self.is_finished:
-            if self.finishing.acquire(timeout=STORE_EXIT_S):
+            if self.finishing.acquire(timeout=EXIT_S):
                 self.finishing.release()
         elif ranks and (self.spans_hosts or notice is None):
             ranks.report_overdue_stop()
@@ -177,9 +175,7 @@ class Ending:
 
     def await_store(self) -> None:
         """From either thread."""
-        self.control.settimeout(STORE_EXIT_S)
         try:
-            self.control.shutdown(socket.SHUT_WR)
-            self.control.recv(1)
+            self._store.await_exit()
         except OSError as error:
             report(message("last-savepoint-in-doubt", why=error))

@@ -51,6 +51,7 @@ from reitos.script.run_file import PYTHON, RunFile
 from reitos.script.signals import HandledSignals
 from reitos.script.status import ScriptStatus
 from reitos.script.step import Step
+from reitos.script.store_process import StoreProcess
 from reitos.script.time_limit import TimeLimit
 from reitos.state.common import continue_options, mark, names, native_crashes
 from reitos.state.common.event import Event
@@ -89,7 +90,8 @@ class Run:
     """For the main thread, except where noted. The constructor and prepare() raise Refused."""
 
     def __init__(self, script: source.Script, file: RunFile, data: str, kernel_id: str, control: int,
-                 interval: str, rank: Rank | None = None, is_forked: bool = False) -> None:
+                 store_options: list[str], interval: str, rank: Rank | None = None,
+                 is_forked: bool = False) -> None:
         self.rank = rank  # in a job with several
         self.ended: Event[[bool]] = Event()  # whether it has succeeded, after the script's exit handlers
         self.saved: Event[[]] = Event()  # it has taken a savepoint
@@ -114,7 +116,8 @@ class Run:
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         keeper = Keeper(self._host, f"{data}/run/state.sock", False, log)
         self._keeper = current.keeper = keeper  # for reitos.savepoint()
-        self._ending = Ending(keeper, file, control)
+        self._store = StoreProcess(keeper, file.path, control, store_options)
+        self._ending = Ending(keeper, file, self._store)
         self.choice = SavepointChoice(keeper, file, script)
         self._time_limit = TimeLimit(keeper)
         self.status = ScriptStatus(self, keeper, file)
@@ -416,7 +419,7 @@ class Run:
         self.saved.emit()
 
     def _detach_child(self) -> None:
-        self._ending.control.close()
+        self._store.detach()
         self._keeper.detach_child()
 
     # ---- ending ----

@@ -27,7 +27,7 @@ struct client {
     const char *lock_path; /* of `file` */
     int file, control;
     const char *kernel; /* NULL: a script. "": a kernel that takes the new ID. Else it keeps this */
-    pid_t pid;
+    pid_t pid;          /* 0: its footprint is not recorded */
 };
 
 #define MESSAGE_MAX 160
@@ -96,6 +96,8 @@ static int await_turn(const struct cli *c)
 
 static struct script_footprint *start_recording(const struct cli *c, const struct client *client)
 {
+    if (!client->pid)
+        return NULL;
     struct script_footprint *footprint =
         script_footprint_new(c->conf.data, client->pid, c->operands[0], client->kernel != NULL);
     script_footprint_start(footprint);
@@ -185,6 +187,17 @@ int script_store_start(const struct cli *c, const char *run_file, struct script_
     ret->control = STEAL_FD(control);
     ret->run_file = STEAL_FD(file);
     return 0;
+}
+
+void script_store_serve_again(const struct cli *c, const char *run_file, int control)
+{
+    sigset_t none;
+    sigemptyset(&none);
+    detach();
+    sigprocmask(SIG_SETMASK, &none, NULL);
+    fcntl(control, F_SETFD, FD_CLOEXEC);
+    autofd int file = open(run_file, O_RDWR | O_CLOEXEC); /* the user may have deleted it */
+    serve(c, &(struct client){run_file, run_file, file, control, NULL, 0});
 }
 
 int script_store_start_for_kernel(const struct cli *c, const char *notebook, const char *lock_path,

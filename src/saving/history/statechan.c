@@ -157,7 +157,8 @@ static int on_stream(struct conn *c, const json_t *m, int *fds, size_t nfds)
         return -1;
     if (serial && fcntl(fds[1], F_GET_SEALS) < 0) /* only a memory file never blocks a read */
         return -1;
-    statechan_settle_parked(c);
+    if (!serial || !json_get_bool(m, "replaces", 0))
+        statechan_settle_parked(c);
     upload_free(c->upload);
     c->upload = upload_new(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]),
                            STEAL_FD(fds[required]), (uint64_t)json_get_int(m, "bytes", 0),
@@ -190,6 +191,10 @@ static int on_save(struct conn *c, json_t *m, int *fds, size_t nfds)
     if (json_get_bool(m, "streamed", 0))
         j->upload = STEAL(c->upload);
     upload_free(STEAL(c->upload)); /* of a save that was abandoned */
+    if (json_get_bool(m, "replaces", 0)) {
+        statechan_offer_successor(c, j);
+        return 0;
+    }
     statechan_settle_parked(c);
     if (upload_is_shared(j->upload))
         statechan_park(c, j);
@@ -218,7 +223,9 @@ static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const 
     j->seq = (uint64_t)n;
     j->question = json_incref(m);
     upload_free(STEAL(c->upload)); /* an abandoned one must not delay erasing a variable */
-    if (c->parked && (kind != STATEJOB_ASK || upload_is_decided(c->parked->upload)))
+    if (kind == STATEJOB_ASK)
+        statechan_settle_decided(c);
+    else
         statechan_settle_parked(c);
     statechan_push_job(c, j);
     return 0;
@@ -425,6 +432,7 @@ void statechan_free(struct statechan *sc)
     }
     while (!list_empty(&sc->conns) || sc->checks > 0)
         uv_run(sc->conf.loop, UV_RUN_ONCE);
+    loop_timer_stop(sc->space_poll);
     budget_watch_stop(STEAL(sc->budget));
     loop_drain(sc->conf.loop); /* cancelled uploads still use the store */
     free(sc->packet);

@@ -22,6 +22,7 @@ struct statechan {
     uint64_t saved_bytes;
     struct budget_watch *budget;
     struct loop_timer *mirror_poll; /* NULL without a mirror */
+    struct loop_timer *space_poll;  /* NULL unless a save is parked */
     struct run_marks marks;
     int64_t quiet_until_us; /* monotonic; notify-command is not run again before */
 };
@@ -60,6 +61,8 @@ struct conn {
 
     struct statejob *parked; /* a save that is not in `jobs` yet; NULL: none */
     uv_poll_t *parked_poll;
+    struct statejob *successor; /* takes its place if it is withdrawn; NULL: none */
+    uint64_t withdrawn_seq;     /* of the last parked save, if it was withdrawn; otherwise 0 */
 };
 
 /* ---- statechan.c: the socket ---- */
@@ -87,6 +90,12 @@ void statechan_check_out(struct statejob *j, uint64_t version, uint64_t seq);
 /* ---- statechan_parked.c: saves that stay in shared memory ---- */
 
 void statechan_park(struct conn *c, struct statejob *j); /* takes `j` */
+/* Takes `j`, which is dropped unless the kernel withdraws the parked save with the same `seq`. */
+void statechan_offer_successor(struct conn *c, struct statejob *j);
+/* Settles the parked save only if the kernel has withdrawn it or wants it written. */
+void statechan_settle_decided(struct conn *c);
+/* The bytes that the disk, the quotas and the space budget leave for saves. */
+uint64_t statechan_free_space(const struct statechan *sc);
 /* Queues the parked save, if there is one, or frees it if the kernel has withdrawn it. */
 void statechan_settle_parked(struct conn *c);
 /* Whether a dead process of the same notebook or script has left one that is not published yet. */

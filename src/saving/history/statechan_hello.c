@@ -95,6 +95,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
     json_object_set_new(m, "probe", json_true());
     json_object_set_new(m, "shared_stream", json_true());
+    json_object_set_new(m, "successors", json_true());
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     json_object_set_new(m, "write_budget", json_integer(write_budget(&c->sc->conf)));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));

@@ -40,8 +40,9 @@ static void report_result(struct conn *c, const struct statejob *j, const struct
         c->was_full = false;
         c->sc->saved_bytes += j->bytes;
         statechan_mark_run(c);
-        statechan_send(c, json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq,
-                                    "version", (json_int_t)n, "alone", c->alone));
+        statechan_send(c, json_pack("{s:s,s:I,s:I,s:b,s:I}", "op", "saved", "seq",
+                                    (json_int_t)j->seq, "version", (json_int_t)n, "alone", c->alone,
+                                    "free", (json_int_t)statechan_free_space(c->sc)));
     }
     budget_watch_check(c->sc->budget, 0, false);
     if (conf->saved)

@@ -3,20 +3,17 @@
 import json
 import random
 import re
-import shutil
 import signal
 import subprocess
 from contextlib import closing
-from pathlib import Path
 
 import pytest
-from cli import PYTHON, REPO, Cli
+from cli import PYTHON, Cli
+from deferral_plans import SETTINGS, first_step, install_cues, write_plan
 from long_cells import LongCellNotebook, start_daemon
 from rank_jobs import RankJob
 from waiting import DEADLINE, scaled
 
-# Only the cues take savepoints, and the budget allows no write during a test.
-SETTINGS = {"REITOS_STATE_AUTOSAVE": "600", "REITOS_WRITE_BUDGET": "1", "OPENBLAS_NUM_THREADS": "1"}
 PROGRAM = '''
 import os, random, zlib, numpy as np, deferral_cues
 from pathlib import Path
@@ -48,7 +45,7 @@ KILLS = {
     "program": ([], ["kill_program"], {"last"}),
     "store": (["kill_store"], ["fail"], {"durable"}),
     "both": ([], ["kill_store", "kill_program"], {"durable"}),
-    "program in a copy": (["save", "kill_program_in_copy"], [], {"durable"}),
+    "program in a copy": (["save", "kill_program_in_copy"], [], {"last"}),
     "store in a copy": (["save", "kill_store_in_copy"], ["kill_program"], {"durable"}),
     "both in a copy": (["save", "kill_program_in_copy", "kill_store_in_copy"], [], {"durable"}),
     "program in a write": ([], ["pass_half_an_hour", "kill_program"], {"last"}),
@@ -60,19 +57,14 @@ OTHER_ENDS = {
     "stop": ([], ["stop", "is_written", "kill_store", "kill_program"], {"last"}),
     "time limit": (["near_time_limit", "is_written"], ["kill_store", "kill_program"], {"last"}),
 }
+FAILED_SUCCESSORS = {
+    "unsaveable object": (["open_unsaveable", "save"], ["kill_program"], {"last"}),
+    "exception": (["save", "fail_in_copy"], ["kill_program"], {"last"}),
+    "interrupt": (["save", "interrupt_in_copy"], ["kill_program"], {"last"}),
+    "too late": (["save", "write_in_copy"], ["kill_program"], {"last"}),
+    "kill": KILLS["program in a copy"],
+}
 STEPS_PER_ATTEMPT = 8
-
-
-def install_cues(home, work):
-    packages = Path(home, "site-packages")
-    packages.mkdir(exist_ok=True)
-    (work / ".cache").mkdir(exist_ok=True)
-    shutil.copy(REPO / "tests/lib/deferral_cues.py", packages)
-    return str(packages)
-
-
-def write_plan(work, plan):
-    (work / ".cache/steps.json").write_text(json.dumps(plan))
 
 
 def read_files(folder):
@@ -93,10 +85,6 @@ def plan_attempt(first, deferred, end):
              ["is_deferred", *before_last], last]
     starts = {"durable": first + 1, "last": first + 1 + deferred}
     return dict(enumerate(steps, first)), {starts[outcome] for outcome in outcomes}
-
-
-def first_step(output):
-    return int(re.search(r"step (\d+)", output)[1])
 
 
 def assert_script_survives(ends, choices, folder):
@@ -127,6 +115,10 @@ def test_five_seeded_kills(seed, tmp_path):
 
 def test_savepoint_is_written_when_it_cannot_wait(tmp_path):
     assert_script_survives(list(OTHER_ENDS.values()), random.Random(1), tmp_path)
+
+
+def test_a_failed_successor_leaves_the_savepoint(tmp_path):
+    assert_script_survives(list(FAILED_SUCCESSORS.values()), random.Random(2), tmp_path)
 
 
 @pytest.mark.parametrize("budget, has_mirror, expected", [
@@ -165,7 +157,7 @@ def test_a_later_loop_that_cannot_be_saved_keeps_the_savepoint():
 
 
 def test_a_notebook(tmp_path):
-    source = PROGRAM.replace("STEPS", "14")
+    source = PROGRAM.replace("STEPS", "18")
     cell = source.replace("    deferral_cues.step", "    print('shown', step)\n    deferral_cues.step")
     with closing(start_daemon(SETTINGS)) as daemon:
         nb = LongCellNotebook(daemon, "a")
@@ -173,17 +165,17 @@ def test_a_notebook(tmp_path):
         nb.run("import importlib; importlib.invalidate_caches()")
         write_plan(nb.folder, plan_attempt(0, 4, KILLS["program in a copy"])[0])
         nb.run_until_killed(cell)
-        write_plan(nb.folder, plan_attempt(1, 2, (["copy_status"], ["kill_program"], {}))[0])
+        write_plan(nb.folder, {4: ["fail"], **plan_attempt(5, 2, (["copy_status"], ["kill_program"], {}))[0]})
         nb.run_until_killed("%reitos continue")
         running = json.loads((nb.folder / ".cache/status").read_bytes().partition(b"\0")[0])["running"]
         assert f"from {running['savepoint']['durable_time']}, which is on disk" in running["detail"]
 
-        write_plan(nb.folder, {3: ["fail"], **plan_attempt(4, 1, (["pause"], [], {}))[0]})
+        write_plan(nb.folder, {7: ["fail"], **plan_attempt(8, 1, (["pause"], [], {}))[0]})
         paused = nb.c.execute("%reitos continue", cell_id="loop")
         assert [error["content"]["ename"] for error in paused.of("error")] == ["CellPaused"]
-        write_plan(nb.folder, {6: ["fail"], 7: ["save"], 8: ["save"], 9: ["is_deferred"]})
+        write_plan(nb.folder, {10: ["fail"], 11: ["save"], 12: ["save"], 13: ["is_deferred"]})
         finished = nb.c.execute("%reitos continue", cell_id="loop")
-        assert re.findall(r"shown (\d+)", finished.text) == list(map(str, range(14)))
+        assert re.findall(r"shown (\d+)", finished.text) == list(map(str, range(18)))
         assert read_files(nb.folder / "out") == run_plainly(source, tmp_path)
 
 
@@ -193,14 +185,17 @@ def test_two_ranks_find_a_common_round(tmp_path):
     attempts = [
         (0, {0: ["save"], 1: ["save"], 2: ["save"], "3/0": ["is_deferred", "barrier", "barrier"],
              "3/1": ["is_deferred", "barrier", "kill_program"]}),
-        # One rank makes both write. The other then writes a round by itself, which is of no use.
+        # One rank makes both write. One then writes a round by itself, so the next only makes the other do so.
         (3, {3: ["save"], 4: ["save"], "5/0": ["save"], "5/1": ["require_write", "save"],
              6: ["is_written", "save"], "7/0": ["pass_half_an_hour", "is_written", "save"], "7/1": ["save"],
-             8: ["is_deferred", "save"], "9/0": ["save"], "9/1": ["save", "kill_program_in_copy"],
-             10: ["barrier"]}),
-        (6, {6: ["save"], 7: ["save"], "8/0": ["is_deferred", "barrier", "barrier"],
-             "8/1": ["is_deferred", "barrier", "kill_store", "kill_program"]}),
-        (7, {}),
+             8: ["is_written", "save"], 9: ["is_deferred", "save"], "10/0": ["is_deferred", "save"],
+             "10/1": ["save", "kill_program_in_copy"], 11: ["barrier"]}),
+        # A successor that fails in one rank is dropped in both.
+        (10, {10: ["save"], 11: ["save"], "12/0": ["is_deferred", "save"], "12/1": ["open_unsaveable", "save"],
+              "13/0": ["barrier", "barrier"], "13/1": ["barrier", "kill_program"]}),
+        (12, {12: ["save"], 13: ["save"], "14/0": ["is_deferred", "barrier", "barrier"],
+              "14/1": ["is_deferred", "barrier", "kill_store", "kill_program"]}),
+        (13, {}),
     ]
     with closing(RankJob()) as job:
         job.env.update(SETTINGS, PYTHONPATH=install_cues(job.home, job.work))

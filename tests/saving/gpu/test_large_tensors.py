@@ -87,7 +87,7 @@ def test_gpu_changes_in_a_withdrawn_savepoint_reach_the_next(lab):
     record.autosave = record.may_defer = record.replaces_deferred = True
     keeper.saver.state.note_code('first')
     keeper.saver.save(record)
-    assert keeper.queue.deferred
+    assert keeper.queue.deferred and (not keeper.queue.is_replacing or keeper.queue.end_replacement(True))
 more = [pattern(i).cuda() for i in range(4)]
 find().copy_(pattern(7)); defer()
 first.copy_(pattern(5)); defer()""")

@@ -55,6 +55,8 @@ def save(may_defer: bool = True, replaces: bool = True, is_in_loop: bool = True)
     record.replaces_deferred = replaces
     keeper.changes.rewritten = b"" if is_in_loop else None
     keeper.saver.save(record)
+    if queue.is_replacing:
+        assert queue.end_replacement(True)
     keeper.changes.rewritten = None
     assert (queue.deferred is not None) == may_defer, queue.failures
 

@@ -45,7 +45,7 @@ def test_memory_is_given_back(notebook, server):
     notebook.run(f"checks.check_full_control_group_gets_the_memory({server.pid})")
 
 
-@pytest.mark.parametrize(("is_copying", "stored"), [(False, "[3]"), (True, "[1]")])
+@pytest.mark.parametrize(("is_copying", "stored"), [(False, "[3]"), (True, "[3]")])
 def test_killed_kernel_leaves_a_whole_savepoint(notebook, server, is_copying, stored):
     notebook.run_until_killed(f"checks.die_after_two_deferred({is_copying})")
     notebook.run(IMPORT)

@@ -571,8 +571,11 @@ class WrittenFiles:
         return written
 
     def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True,
-                  point: Point | None = None) -> None:
-        """Call it once the savepoint is encoded, which flushes files. writers: see open_files.saved."""
+                  point: Point | None = None, is_successor: bool = False) -> None:
+        """Call it once the savepoint is encoded, which flushes files. writers: see open_files.saved.
+
+        is_successor: either this log or that of the deferred savepoint is about to be removed.
+        """
         if continue_options.KEEP_FILES in continue_options.chosen():
             return
         folder = os.path.join(self._folder, written["log"])
@@ -595,9 +598,11 @@ class WrittenFiles:
             protected = [other for other in self._logs if not other.is_spare]
             own = [other for other in protected if other.folder.startswith(folder.rpartition("-")[0])]
             self._inexact = [other for other in self._inexact if other in own] + [log] * (not is_exact)
-            earlier = [other for other in own if other not in self._inexact][:-LOGS_PER_EXECUTION]
-            earlier += self._inexact[:-INEXACT_LOGS]
-            earlier += [other for other in protected if other not in earlier][:-LOGS_PER_CELL]
+            exact = [other for other in own if other not in self._inexact]
+            earlier = exact[:-LOGS_PER_EXECUTION - is_successor]
+            earlier += self._inexact[:-INEXACT_LOGS - is_successor]
+            others = [other for other in protected if other not in earlier]
+            earlier += others[:-LOGS_PER_CELL - is_successor]
             kept = os.path.join(self._folder, self.ranks.kept_log) if self.ranks else None
             self._make_spare([other for other in earlier if other.folder != kept])
             self._set_heartbeat()

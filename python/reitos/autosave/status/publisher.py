@@ -71,6 +71,7 @@ class Publisher:
         self._record = {"format": FORMAT, "state": "running", "started_at": time.time(), **fields}
         self._written: Record = {}
         self._written_at = 0.0
+        self._last_taken_at = 0.0
         self._has_ended = False
         self._has_logged = False
 
@@ -146,10 +147,13 @@ class Publisher:
         if execution.last_taken is None:
             return
         saved_at, details = execution.last_taken
-        if saved_at != record.get("saved_at"):
-            record.update(saved_at=saved_at, position=details.get("counters"), loss=details.get("loss"))
-        if not execution.durable_time and not cell.saving:
-            record["durable_at"] = saved_at
+        if saved_at != self._last_taken_at:
+            self._last_taken_at = saved_at
+            record.update(position=details.get("counters"), loss=details.get("loss"))
+        if not cell.saving:  # until then, the new savepoint may yet be dropped
+            record["saved_at"] = saved_at
+        if not cell.durability.is_in_memory():  # readers then go by the store
+            record["durable_at"] = record.get("saved_at")
 
     def _note_position(self, position: str) -> None:
         """Keeps the last position while the code is outside its inner loops."""
@@ -188,8 +192,11 @@ class Publisher:
             return
         with self._guarded():
             self._follow_pause()
-        self._sample()
         cell = self.cell
+        with self._guarded():
+            if cell is not None:
+                cell.protection.review_saves()
+        self._sample()
         with self._guarded():
             if cell is not None and not cell.saving:
                 self._note_position(live_counters.of_main_thread(cell.code))

@@ -262,7 +262,7 @@ def _become_run(place: Place, code: RankCode, is_forked: bool) -> Run | None:
         return None
     job, step = place.job, place.runs.launch_folder(place.name)
     os.environ[launch.VARIABLE] = json.dumps(asdict(job))
-    return Run(code, file, data, kernel_id, control, str(place.interval),
+    return Run(code, file, data, kernel_id, control, place.runs.options, str(place.interval),
                Rank(job.rank, job.size, step, job.folder), is_forked)
 
 

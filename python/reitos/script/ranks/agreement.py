@@ -13,7 +13,9 @@ the newest generation that all ranks have, and a round tells each rank not to ov
 therefore die, or fail to save, at any moment. Across hosts, a round counts only what is in the mirror.
 
 A round may be *deferred* (autosave/durability.py). Each rank's store writes it when that rank ends, under the
-name that is not protected. If one of them cannot, the job continues at the protected generation.
+name that is not protected. If one of them cannot, the job continues at the protected generation. The ranks give
+up a deferred round only once the next one is *complete*, that is, exact in all of them. If some have written it
+meanwhile, the next round would overwrite their part, so that round only makes the others write theirs.
 
 Each method of Board is one atomic step. A step for a round that is over changes nothing.
 """
@@ -26,6 +28,7 @@ from dataclasses import dataclass, field
 
 Counts = dict[str, int]
 IDLE, MEETING, SAVING = "idle", "meeting", "saving"
+ADD, REPLACE, FLUSH = "add", "replace", "flush"  # no rank has a deferred savepoint; all have one; some have one
 COPYING = "rank-still-copying"  # nobody waits for a rank whose reason has this code
 
 
@@ -70,6 +73,13 @@ def may_defer(common_age: float | None, write_gaps: Iterable[float | None]) -> b
     return common_age is not None and common_age < longest
 
 
+def plan_round(holds: Collection[bool]) -> str:
+    """Returns what the ranks do in a round, given whether each rank has a deferred savepoint."""
+    if all(holds):
+        return REPLACE
+    return FLUSH if any(holds) else ADD
+
+
 @dataclass
 class Board:
     """What the ranks of one attempt share.
@@ -84,6 +94,8 @@ class Board:
     copier: int | None = None  # while MEETING: one of the ranks whose reason is COPYING
     keep: str = ""  # while SAVING: the generation that no rank may overwrite
     defers: bool = False  # while SAVING: see may_defer()
+    plan: str = ADD  # while SAVING: see plan_round()
+    completed: int = 0  # the last round in which every rank has taken an exact savepoint
     closer: int | None = None  # the rank that has ended the round
     ended: int | None = None  # the first rank that takes part in no more rounds
     is_last: bool = False  # a rank exits at the savepoint that it has captured
@@ -102,7 +114,8 @@ class Board:
     def open(self, last: int, is_urgent: bool, is_pause: bool = False) -> None:
         """last: the latest round that the caller knows of, which may have made its request obsolete."""
         if self.is_in(last, IDLE) and self.ended is None:
-            fresh = Board(last + 1, MEETING, self.call + 1, is_last=self.is_last, job_end=self.job_end)
+            fresh = Board(last + 1, MEETING, self.call + 1, is_last=self.is_last, job_end=self.job_end,
+                          completed=self.completed)
             vars(self).update(vars(fresh))
         if is_urgent and self.phase == MEETING:
             self.is_urgent = True
@@ -128,12 +141,13 @@ class Board:
         if self.is_in(number, MEETING) and self.call == call:
             self.call += 1
 
-    def agree(self, number: int, call: int, keep: str, defers: bool) -> None:
+    def agree(self, number: int, call: int, keep: str, defers: bool, plan: str = ADD) -> None:
         """Tells the ranks to save, if the call that all have answered still lasts."""
         if self.is_in(number, MEETING) and self.call == call:
             self.phase = SAVING
             self.keep = keep
             self.defers = defers
+            self.plan = plan
             self.front = {}
 
     def make_last(self, number: int) -> None:
@@ -141,13 +155,15 @@ class Board:
         if self.is_in(number, SAVING):
             self.is_last = True
 
-    def close(self, rank: int, number: int, phase: str) -> None:
+    def close(self, rank: int, number: int, phase: str, is_complete: bool = False) -> None:
         """Ends the round if it is still in `phase`."""
         assert phase != IDLE
         if self.is_in(number, phase):
             self.phase = IDLE
             self.closer = rank
             self.front = {}
+            if is_complete:
+                self.completed = number
 
     def end(self, rank: int, has_captured: bool) -> None:
         """Prevents further rounds. A rank that exits at its savepoint leaves the others to finish theirs."""

@@ -33,7 +33,18 @@ from reitos.script.back import of_ranks
 from reitos.script.back.choice import SavepointChoice
 from reitos.script.ranks import agreement, hosts, launch, layout, local_meeting, outcomes
 from reitos.script.ranks.address import PresentAddress
-from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
+from reitos.script.ranks.agreement import (
+    COPYING,
+    FLUSH,
+    IDLE,
+    MEETING,
+    REPLACE,
+    SAVING,
+    Advice,
+    Board,
+    Holding,
+    Start,
+)
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
 from reitos.script.ranks.mirrored import Mirrored
@@ -90,6 +101,7 @@ class RankProcess:
         self._stock: dict[str, Stored] = {}
         self._taken_at: dict[str, float] = {}  # monotonic, of this attempt's recent generations
         self._stock_round = 0  # in which it was read
+        self._holds = False  # it had a deferred savepoint at that time
         self._agreed: Board | None = None  # while it saves
         self._offered: agreement.Counts = {}  # its counts at the boundary where it last waited
         self._limit_round = 0  # the last one that it has opened because of the job's time limit
@@ -443,16 +455,35 @@ class RankProcess:
             return False
         if advice is not Advice.SAVE:
             return False
+        if board.plan == FLUSH:
+            self._flush(board)
+            return False
         self._agreed, self._is_open = board, False
         self._cell.schedule.pausing = board.is_pause
-        self._cell.durability.follow_ranks(board.defers, self._taken_at.get(board.keep))
+        self._cell.durability.follow_ranks(board.defers, board.plan == REPLACE, self._taken_at.get(board.keep))
         self._taken_at = {name: at for name, at in self._taken_at.items() if name in self._stock}
         if board.keep:  # the save takes the other name
             kept = self._stock[board.keep]
             self._cell.execution.last_name, self._undo.kept_log = kept.name, kept.label["log"]
         return True
 
+    def _flush(self, board: Board) -> None:
+        """Writes this rank's deferred savepoint in place of a new one. The next round follows at once."""
+        self._is_open = False
+        self._cell.durability.write()
+        if board.is_pause and self._pause_round:
+            self._wants_pause = True
+        try:
+            self._rounds.note_captured(board.round)
+            self._await_captures(board.round, is_resumable=False)
+        except OSError as error:
+            self._lose_store(error)
+
     def _find_reason_to_pass(self, number: int) -> str:
+        holds = self._cell.durability.write_unless_replaceable()
+        if holds != self._holds:
+            self._holds = holds
+            self._stock_round = 0
         if self._keeper.is_storing and self._cell.schedule.urgent:
             self._keeper.await_last_save(CAPTURE_S)  # the stop's deadline may come before the next boundary
         if self._keeper.is_storing:
@@ -486,7 +517,7 @@ class RankProcess:
         patience = self._pace(PATIENCE_S)
         try:
             while not waited.has_reached(patience) and not self._has_round_expired():
-                board, advice = self._rounds.wait(number, counts, stock, write_gap, self._age_of)
+                board, advice = self._rounds.wait(number, counts, stock, write_gap, self._age_of, self._holds)
                 if advice is not Advice.WAIT:
                     return board, advice
                 if board.is_urgent or self._cell.schedule.urgent:
@@ -521,26 +552,34 @@ class RankProcess:
         return {"generation": generation, "follows": self._agreed.keep, "size": self._job.size, "log": log,
                 "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank)}
 
-    def part(self, is_resumable: bool) -> None:
+    def _await_captures(self, number: int, is_resumable: bool) -> Board:
+        """Waits until the round has ended, or this rank is to exit at its savepoint. Raises OSError."""
+        waited = PeerTime(self._pids)
+        board = self._rounds.poll_captures(number)
+        while board.is_in(number, SAVING) and not (is_resumable and self._cell.schedule.urgent):
+            if waited.has_reached(CAPTURE_S):
+                self._abandon(number, SAVING)
+            time.sleep(self._pace(WAIT_POLL_S))
+            board = self._rounds.poll_captures(number)
+        return board
+
+    def part(self, is_resumable: bool) -> bool:
         assert self._agreed
         number = self._agreed.round
         self._saved_round = number
-        waited = PeerTime(self._pids)
         try:  # a rank that is stopping exits here, and so changes no file
             exits = is_resumable and self._cell.schedule.urgent
-            self._rounds.note_captured(number, exits)
+            # A rank that exits has its deferred savepoint written, so the others must keep theirs.
+            self._rounds.note_captured(number, exits, is_exact=is_resumable and not exits)
             if exits:
-                return
-            board = self._rounds.poll_captures(number)
-            while board.is_in(number, SAVING) and not (is_resumable and self._cell.schedule.urgent):
-                if waited.has_reached(CAPTURE_S):
-                    self._abandon(number, SAVING)
-                time.sleep(self._pace(WAIT_POLL_S))
-                board = self._rounds.poll_captures(number)
+                return False
+            board = self._await_captures(number, is_resumable)
             if board.is_last and is_resumable and (self._job.spans_hosts or self._job.folder):
                 self._stop_too()
+            return board.completed == number
         except OSError as error:
             self._lose_store(error)
+            return False
         finally:
             if not is_resumable:  # the others have saved, and would do so again at once
                 self._next_round = time.monotonic() + self._cell.schedule.interval

@@ -34,6 +34,8 @@ class Status:
     reason: str = ""  # why it cannot wait at a boundary, if it knows
     is_captured: bool = False
     write_gap: float | None = None  # while it waits; see agreement.may_defer()
+    holds: bool = False  # while it waits: it has a deferred savepoint
+    is_exact: bool = False  # what it has captured
 
     def waits_in(self, number: int) -> bool:
         return self.round == number and self.call is not None
@@ -76,22 +78,24 @@ class Rounds:
                 self._set_status(Status(number, reason=str(reason)))
 
     def wait(self, number: int, counts: Counts, stock: list[str], write_gap: float | None = None,
-             age_of: Callable[[str], float | None] = lambda generation: None) -> tuple[Board, Advice]:
+             age_of: Callable[[str], float | None] = lambda generation: None,
+             holds: bool = False) -> tuple[Board, Advice]:
         """Offers a boundary at which no save of this rank is in flight. Repeat it while told to wait.
 
-        The last two arguments are for agreement.may_defer().
+        The last three arguments are for agreement.may_defer() and agreement.plan_round().
         """
         with self._meeting.lock:
             board = self._meeting.change(lambda board: board.advance(self._rank, number, counts, False))
             if not board.is_worth_waiting(number, counts):
                 return self.give_way(number)
             call = board.call
-            self._set_status(Status(number, call, stock, write_gap=write_gap))
+            self._set_status(Status(number, call, stock, write_gap=write_gap, holds=holds))
             if self._rank != 0 or not self._have_all(board, lambda status: status.call == call):
                 return board, Advice.WAIT
             keep = agreement.newest_common(status.stock for status in self._answers)
             defers = agreement.may_defer(age_of(keep), (status.write_gap for status in self._answers))
-            board = self._meeting.change(lambda board: board.agree(number, call, keep, defers))
+            plan = agreement.plan_round([status.holds for status in self._answers])
+            board = self._meeting.change(lambda board: board.agree(number, call, keep, defers, plan))
             return board, Advice.SAVE if board.is_in(number, SAVING) else Advice.WAIT
 
     def give_way(self, number: int) -> tuple[Board, Advice]:
@@ -105,13 +109,13 @@ class Rounds:
                 self._set_status(Status(number))
             return board, Advice.MOVE_ON
 
-    def note_captured(self, number: int, exits: bool = False) -> None:
+    def note_captured(self, number: int, exits: bool = False, is_exact: bool = False) -> None:
         """Reports that this rank's save is over, whether or not it has succeeded."""
         with self._meeting.lock:
             if exits:  # first, because the status may end the round
                 self._meeting.change(lambda board: board.make_last(number))
             if self._status.waits_in(number):
-                self._set_status(replace(self._status, is_captured=True))
+                self._set_status(replace(self._status, is_captured=True, is_exact=is_exact))
 
     def poll_captures(self, number: int) -> Board:
         """Returns the board, which leaves SAVING once all have captured. No rank may change a file earlier."""
@@ -122,7 +126,8 @@ class Rounds:
                 return board
             if not self._have_all(board, lambda status: status.has_captured_in(number)):
                 return board
-            return self._meeting.change(lambda board: board.close(self._rank, number, SAVING))
+            is_complete = all(status.is_exact for status in self._answers)
+            return self._meeting.change(lambda board: board.close(self._rank, number, SAVING, is_complete))
 
     def abandon(self, number: int, phase: str) -> dict[int, str]:
         """Ends the round if it is still in `phase`. Returns the ranks that it waited for, with their reasons.

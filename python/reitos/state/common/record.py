@@ -39,7 +39,7 @@ class Cell:
     autosave = False   # it does not become the kernel's current version (reitos.autosave)
     autosave_names = {}  # {name: whether it refers to this version from now on, or is removed}
     may_defer = False  # it may stay in shared memory (daemon/save_queue.py)
-    replaces_deferred = False  # a savepoint that has stayed there is withdrawn, instead of being written first
+    replaces_deferred = False  # it is the successor of a savepoint there, which is otherwise written first
     timeline_name = ""  # of an autosave: reitos.state.common.timeline
     drops_timeline = False  # of the executions whose names it removes, which nobody can go back in
 

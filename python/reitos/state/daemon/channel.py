@@ -119,10 +119,21 @@ class Channel:
         poll.register(self.fileno(), event)
         return bool(poll.poll(max(0, seconds) * 1000))
 
+    def has_ended(self):
+        """Returns whether the other end is closed, even if packets remain. From any thread."""
+        try:
+            return self.wait(0, select.POLLHUP)
+        except Closed:
+            return True
+
+    def peer_pid(self):
+        """Returns the ID of the daemon's process, or 0 if that is in another namespace."""
+        self.check()
+        return self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED)  # the first field
+
     def wait_while_working(self):
         """Extends a wait that has timed out, for as long as the daemon is merely slow. Returns as wait()."""
-        self.check()
-        pid = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED)  # the first field
+        pid = self.peer_pid()
         for _ in range(WORKING_MAX_S):
             if pid == os.getpid() or not own_time.is_working(pid):
                 break

@@ -1,14 +1,18 @@
 """Saves that were captured and are not durable yet, and the daemon's answers to them.
 
 The last save may be a *deferred* savepoint: it is complete in memory that the daemon shares, and is not being
-written. The next savepoint can withdraw it and take its place. Anything that depends on it has it written
-first, and it then waits for its answer like any other save. The daemon also writes it without being asked,
-when this process dies or the connection ends. If the daemon is killed, it fails after the reconnection.
+written. Anything that depends on it has it written first, and it then waits for its answer like any other save.
+The daemon also writes it without being asked, when this process dies, the connection ends or the disk is
+getting full. If the daemon is killed, it fails after the reconnection.
+
+The next savepoint can be its *successor*, which has the same number and base. The daemon holds both, until
+end_replacement() chooses one. If the choice comes too late or never, the daemon writes the deferred savepoint.
 """
 
 from __future__ import annotations
 
 import functools
+import math
 import os
 import time
 from collections.abc import Callable
@@ -73,6 +77,9 @@ class SaveQueue:
         self.seq = 0  # of the last save
         self.waiting: dict[int, Save] = {}  # by seq, oldest first
         self.deferred: Save | None = None  # it follows those that are waiting
+        self.is_replacing = False  # between begin_replacement() and end_replacement()
+        self.successor: Save | None = None  # during that time, once it is complete
+        self.free_bytes: float = math.inf  # for further saves, when the last one became durable
         self.version: int | None = None  # the last durable one
         self.durable_cell: int | None = None  # the last cell whose changes are all durable
         self.alone = False  # no other node had a replica of the version when it was saved
@@ -80,6 +87,8 @@ class SaveQueue:
         self.after_autosave = False  # the last save was one, so the variables are not those of `version`
         self.failures: list[tuple[int, str]] = []  # (execution count, reason)
         self.complaint: str | None = None  # why saves fail; the user has been told
+        self.unread_failure: str | None = None  # the same, before the main thread has read it; see health.py
+        self.loss_reason = UNREACHABLE  # of a save that is lost with the daemon
         self.notes: list[str] = []  # for the next record
         self.dropped: Event[[]] = Event()  # the next save must be complete
         self.failed: Event[int, str, str | None] = Event()  # (cell, reason, code), before `complaint` changes
@@ -87,7 +96,7 @@ class SaveQueue:
         self.became_durable: Event[int, int] = Event()  # (seq, last cell that it has whole)
         self.write_started: Event[Save] = Event()  # it has entered `waiting`
         self.written: Event[Save] = Event()  # it is durable
-        self.withdrawn: Event[Save] = Event()  # it was deferred, and the next save takes its seq
+        self.outcome: Event[Save, bool] = Event()  # whether it is stored; from any thread, and perhaps repeated
 
     @functools.cached_property
     def capacity(self) -> float:
@@ -107,6 +116,9 @@ class SaveQueue:
     def add(self, cell: Any, notes: list[str], record: dict[str, Any], image: int, whole: bool,
             covered: bool, stream: Stream | None = None) -> Save:
         """Takes ownership of `image`."""
+        if self.is_replacing:
+            return self._add_successor(Save(self.seq, self.seq - 1, covered, cell, notes, sealed_json(record),
+                                            image, stream))
         self.write_deferred()
         sealed = sealed_json(record)
         base, self.seq = None if whole else self.seq, self.seq + 1
@@ -123,6 +135,37 @@ class SaveQueue:
             self._transmit(save)
         self._link.reach()
         return save
+
+    def _add_successor(self, save: Save) -> Save:
+        self.successor = save
+        if save.streamed:
+            self._transmit(save)
+        save.close()
+        return save
+
+    def begin_replacement(self) -> bool:
+        """Returns whether the next save is the deferred savepoint's successor. Changes.withdraw() follows."""
+        self.is_replacing = self.deferred is not None and sender.begin_replacement()
+        return self.is_replacing
+
+    def end_replacement(self, is_accepted: bool) -> bool:
+        """Returns whether the successor has taken the deferred savepoint's place. If not, that is written."""
+        successor, self.successor = self.successor, None
+        self.is_replacing = False
+        is_replaced = sender.end_replacement(is_accepted and successor is not None and self._link.welcomed)
+        if successor is None or not is_replaced:
+            self.write_deferred()
+            self.dropped.emit()
+            return False
+        self.deferred = successor
+        if not successor.cell.may_defer:
+            self.write_deferred()
+        return True
+
+    def unconfirmed(self) -> list[Save]:
+        """Returns the waiting saves and the deferred one, oldest first. For any thread."""
+        deferred = self.deferred
+        return [*self.waiting.copy().values(), *([deferred] if deferred else [])]
 
     def _await_answer(self, save: Save) -> None:
         self.waiting[save.seq] = save
@@ -144,7 +187,6 @@ class SaveQueue:
         assert save.seq == self.seq and save.base == self.seq - 1
         self.deferred = None
         self.seq -= 1
-        self.withdrawn.emit(save)
         return True
 
     def review_deferred(self) -> None:
@@ -167,6 +209,8 @@ class SaveQueue:
             request["script"] = True
         if save.cell.unchanged:
             request["unchanged"] = True
+        if save is self.deferred or save is self.successor:
+            request.update(size=save.bytes, replaces=save is self.successor)
         if save.base is not None:
             request["base"] = save.base
         self.send(request, [file.fd for file in save.files])
@@ -228,7 +272,7 @@ class SaveQueue:
         while self.waiting and (len(self.waiting) >= WAITING_MAX
                                 or self.waiting_bytes() >= self.capacity + extra):
             if not link.welcomed:
-                self.drop(next(iter(self.waiting)), UNREACHABLE)
+                self.drop(next(iter(self.waiting)), self.loss_reason)
                 continue
             try:
                 if link.stalled:
@@ -259,6 +303,7 @@ class SaveQueue:
         while save is not None:
             self.waiting.pop(save.seq).close()
             self.notes += save.notes
+            self.outcome.emit(save, False)
             self.record_failure(save.cell, why, code)
             save = next((other for other in self.waiting.values() if other.base == save.seq), None)
         self.notes += newer_notes
@@ -278,6 +323,7 @@ class SaveQueue:
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self.write_deferred()
+        self.unread_failure = None
         received = message.get("seq") or 0
         if received < self.checked_out:  # a new daemon, which has not heard of the checkout
             self._link.channel.send({"op": "at", "version": self.version or 0, "seq": self.checked_out})
@@ -289,7 +335,7 @@ class SaveQueue:
             if save.seq <= received:
                 self._finish(save.seq)
             elif not save.can_resend:
-                self.drop(save.seq, UNREACHABLE)
+                self.drop(save.seq, self.loss_reason)
             elif save.seq in self.waiting:  # not dropped with its base
                 self._transmit(save)
         if self.complaint:
@@ -297,6 +343,8 @@ class SaveQueue:
 
     def on_saved(self, message: dict[str, Any]) -> None:
         self.complaint, self.checked_out = None, 0
+        self.unread_failure = None
+        self.free_bytes = message.get("free", math.inf)
         if not self.waiting[message["seq"]].cell.autosave:
             self.version, self.alone = message.get("version"), message.get("alone", False)
         self._finish(message["seq"])
@@ -314,4 +362,5 @@ class SaveQueue:
         if not save.cell.coalesced and not save.cell.autosave:
             self.durable_cell = save.cell.count - (not save.cell.done)
             self.became_durable.emit(seq, self.durable_cell)
+        self.outcome.emit(save, True)
         self.written.emit(save)

@@ -33,6 +33,7 @@ class StagingArea(NamedTuple):
     is_held: bool
     resident: int  # bytes that are held so far
     fd: int  # of its memory file; -1 unless it is shared
+    other_resident: int  # of the second area, which takes the successor of a deferred savepoint
 
 
 def staging_area() -> StagingArea | None:
@@ -54,6 +55,16 @@ def write_deferred() -> None:
 def withdraw_deferred() -> bool:
     """Returns True if a save was parked, which the daemon will now never write."""
     return bool(_state.withdraw_parked())
+
+
+def begin_replacement() -> bool:
+    """Gives the next save the second area, and returns True, if a save is parked. For the main thread."""
+    return bool(_state.begin_replacement())
+
+
+def end_replacement(is_accepted: bool) -> bool:
+    """Returns whether the new save is now the parked one. Otherwise the daemon writes only the old one."""
+    return bool(_state.end_replacement(is_accepted))
 
 
 def is_busy() -> bool:

@@ -41,9 +41,13 @@ class Process(NamedTuple):
     resident: int  # anonymous memory
     clonable: Sequence[int]  # the starts and ends of disjoint address ranges, ascending
     held: int = 0  # resident pages of the staging area, which are not part of `available`
+    other_held: int = 0  # the same, of the second area
 
     def snapshot_budget(self) -> float:
         return AVAILABLE_SHARE * (self.available + self.held)
+
+    def fits_two_areas(self, size: int) -> bool:
+        return 2 * size <= AVAILABLE_SHARE * (self.available + self.held + self.other_held)
 
     def spare_beside(self, staged: int) -> int:
         return self.available - max(0, staged - self.held)
@@ -84,7 +88,8 @@ def survey(may_clone: bool) -> Process:
     anonymous = (resident - shared) * resource.getpagesize()
     if area and area.fd < 0:
         anonymous -= held
-    return Process(host_memory.available(all_cache=True), anonymous, clonable_ranges(maps), held)
+    other_held = area.other_resident if area else 0
+    return Process(host_memory.available(all_cache=True), anonymous, clonable_ranges(maps), held, other_held)
 
 
 def _suits_clone(buffer: Buffer, bounds: Sequence[int]) -> bool:

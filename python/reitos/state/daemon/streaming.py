@@ -31,7 +31,7 @@ from reitos.state.common.errors import SaveTooLarge
 from reitos.state.daemon import codes, sender, snapshot_plan
 from reitos.state.daemon.channel import close_all, sealed_json
 from reitos.state.daemon.link import Link
-from reitos.state.daemon.save_queue import SMALL_BYTES, UNREACHABLE, SaveQueue, Stream
+from reitos.state.daemon.save_queue import SMALL_BYTES, SaveQueue, Stream
 from reitos.state.daemon.sender import STALLED
 from reitos.state.daemon.spill import SpilledBuffer, SpillFile
 
@@ -51,6 +51,10 @@ class StreamError(Exception):
     def __init__(self, reason: str, code: str | None = None) -> None:
         super().__init__(reason)
         self.code = code
+
+
+class CannotReplace(Exception):
+    """The save is no substitute for the deferred savepoint. It is dropped, and that one is written."""
 
 
 def _configured_limit() -> int | None:
@@ -78,6 +82,8 @@ class Streaming:
         self._link, self._queue = link, queue
         self.supported = True  # false for a daemon from before streams
         self.can_share = False  # the daemon takes shared streams
+        self.takes_successors = False  # the daemon keeps a deferred savepoint until the next one is complete
+        self.fits_two = False  # there is memory for the last stream and for its successor
         self.wants_sharing = False  # for the current save
         self._is_shared = False  # the last stream
         self._serial = 0  # of the last shared stream
@@ -99,6 +105,11 @@ class Streaming:
 
     def last_stream(self) -> Stream | None:
         return Stream(self.size, self.snapshot is not None, self._is_shared) if self.streamed else None
+
+    @property
+    def can_defer(self) -> bool:
+        """Whether the last save is in shared memory, where it could wait until a successor is complete."""
+        return self.streamed and self._is_shared and self.fits_two
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         if code == codes.MEASURED:
@@ -145,9 +156,13 @@ class Streaming:
         that the caller closes, the timeout in milliseconds, stop_fd, and a shared stream's number or 0."""
         self.size, self.streamed, self.snapshot, self.recurring = size, False, None, 0
         self.offer = self.make_offer(size)
+        is_replacing = self._queue.is_replacing
+        if is_replacing and (self._fits_image(size, held) or not sender.is_parked()):
+            raise CannotReplace
         if self._fits_image(size, held):
             return None
-        self._queue.write_deferred()
+        if not is_replacing:
+            self._queue.write_deferred()
         sender.withdraw_deferred()  # an earlier attempt at this save
         if sender.is_busy():
             if not _state.await_sender(self.stop_fd):
@@ -156,11 +171,13 @@ class Streaming:
         if self._link.stalled and self._link.channel is not None and not self._link.channel.wait(0):
             raise StreamError(STALLED)
         area = self._prepare_shared_area(size)
+        if is_replacing and not area:
+            raise CannotReplace
         self._is_shared = bool(area)
         request: dict[str, Any] = {"op": "stream", "bytes": self._size_to_check(), "codes": True}
         if self._is_shared:
             self._serial += 1
-            request["shared"] = self._serial
+            request.update(shared=self._serial, replaces=is_replacing)
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
@@ -171,13 +188,16 @@ class Streaming:
             if not self._link.welcomed:
                 if self._fits_image(size, held):
                     return None
-                raise StreamError(UNREACHABLE)
+                raise StreamError(self._queue.loss_reason)
             self.streamed = True
             return ours.detach(), int(self.timeout * 1000), self.stop_fd, request.get("shared", 0)
 
     def end_save(self) -> None:
         """Call it after each capture. Takes back the shared stream of one that failed after its copy."""
-        if self.wants_sharing and self._queue.deferred is None:
+        if self._queue.is_replacing:
+            if self._queue.successor is None:
+                self._queue.end_replacement(False)
+        elif self.wants_sharing and self._queue.deferred is None:
             sender.withdraw_deferred()
         self.wants_sharing = False
 
@@ -239,11 +259,12 @@ class Streaming:
         except StreamError:  # the save reports it
             return False
         process = snapshot_plan.survey(may_clone=False)
+        self.fits_two = self.takes_successors and process.fits_two_areas(size)
         if size > process.snapshot_budget():
             return False
         groups = [(bytes(group.folder), group.is_v2, group.limit) for group in cgroup.limited_groups()]
         shares = self.can_share and not _has_strict_overcommit()
-        _state.hold_staging(size, int(GROWTH_SHARE * process.spare_beside(size)), groups, shares)
+        _state.hold_staging(size, int(GROWTH_SHARE * process.spare_beside(size)), groups, shares, self.fits_two)
         return True
 
     def write_deferred(self) -> None:
@@ -272,6 +293,6 @@ class Streaming:
             self._link.stalled = True
             raise StreamError(STALLED)
         disconnected = error in (errno.EPIPE, errno.ECONNRESET)
-        reason = UNREACHABLE if disconnected else os.strerror(error)
+        reason = self._queue.loss_reason if disconnected else os.strerror(error)
         daemons_reason, code = codes.split_stream_failure(from_daemon)
         raise StreamError(daemons_reason or reason, code)

@@ -26,7 +26,7 @@ from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Closed, sealed_json
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.mirror_lag import MirrorLag
-from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.daemon.save_queue import Save, SaveQueue
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.wording.messages import message
 
@@ -110,24 +110,45 @@ class Health:
             return
         since, why = self._link.outage
         if time.monotonic() - since > OUTAGE_S:
-            self._report_obstacle(f"the server has been unreachable for over {OUTAGE_S} s ({why})")
+            peer = "the process that stores savepoints" if self._is_script else "the server"
+            self._report_obstacle(f"{peer} has been unreachable for over {OUTAGE_S} s ({why})")
 
     def poll(self) -> None:
         """From any thread: reports a failure that the main thread has not read yet."""
         self.mirror_lag.poll()
+        self.review_saves()
+
+    def review_saves(self, has_store_died: bool = False) -> None:
+        """From any thread: finds the saves that have failed, or whose connection has ended without an answer.
+
+        A daemon that stops in order may still store those, so only `has_store_died` makes that a failure.
+        """
         channel = self._link.channel
-        if channel is None or not (self._awaits_probe or self._queue.waiting):
+        saves = self._queue.unconfirmed()
+        if not (self._awaits_probe or saves):
             return
-        for answer in channel.peek():
+        has_ended = channel is None or channel.has_ended()
+        answers = channel.peek() if channel else []
+        for answer in answers:
             if answer.get("op") == "probed" and answer.get("reason"):
                 self._report_obstacle(answer["reason"])
-            elif answer.get("op") == "failed":
-                self._on_unread_failure(answer)
+        if channel is not self._link.channel or saves != self._queue.unconfirmed():
+            return  # the main thread is reading the answers
+        by_seq = {answer["seq"]: answer for answer in answers if answer.get("op") in ("saved", "failed")}
+        for save in saves:
+            answer = by_seq.get(save.seq, {})
+            if answer or has_ended:
+                self._queue.outcome.emit(save, answer.get("op") == "saved")
+            if answer.get("op") == "failed":
+                self._on_unread_failure(save, answer["reason"], codes.of_message(answer, "reason"))
                 return  # later saves fail because of this one
+            if not answer and has_ended and has_store_died and not save.can_resend:
+                self._on_unread_failure(save, self._queue.loss_reason, None)
+                return
 
-    def _on_unread_failure(self, answer: dict[str, Any]) -> None:
-        save, why = self._queue.waiting.get(answer["seq"]), answer["reason"]
-        if save is None or codes.of_message(answer, "reason") or not self._is_running():
+    def _on_unread_failure(self, save: Save, why: str, code: str | None) -> None:
+        self._queue.unread_failure = why
+        if code or not self._is_running():
             return
         if why not in (self._queue.complaint, self._peeked):
             self._peeked = why

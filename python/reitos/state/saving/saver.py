@@ -23,11 +23,11 @@ from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.common.timers import timers
-from reitos.state.daemon.channel import memory_file, seal
+from reitos.state.daemon.channel import Closed, memory_file, seal
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import WAITING_MAX, SaveQueue
 from reitos.state.daemon.sender import STALLED
-from reitos.state.daemon.streaming import StreamError, Streaming
+from reitos.state.daemon.streaming import CannotReplace, StreamError, Streaming
 from reitos.state.process import ambient
 from reitos.state.pytorch import device_barrier, device_digest, device_memory
 from reitos.state.pytorch.device_barrier import Outcome
@@ -133,6 +133,7 @@ class Saver:
         self.oversized.on_welcome(message)
         self.streaming.supported = message.get("stream", False)
         self.streaming.can_share = message.get("shared_stream", False)
+        self.streaming.takes_successors = message.get("successors", False)
         self.model_files.on_welcome(message.get("model_files"))
         if self.deferred and self.coalescer.enabled:
             self._queue.send({"op": "deferred", "active": True})
@@ -250,19 +251,23 @@ class Saver:
         return variables, {**self.capture_extras(), **ambient.capture(self._host.ipython)}
 
     def withdraw_deferred(self) -> bool:
-        """Takes back the deferred savepoint, so that the next save replaces it. Returns False if too late."""
+        """Gives up the deferred savepoint, which is not needed any more. Returns False if too late."""
         if not self._queue.withdraw_deferred():
             return False
         self._changes.withdraw()
         return True
 
     def _settle_deferred(self, cell: Any) -> None:
-        """Withdraws or writes the deferred savepoint, and decides whether the save of `cell` is shared."""
-        if cell.replaces_deferred:
-            self.withdraw_deferred()
-        self._queue.write_deferred()
-        # A replacement must outlive the process as well, because the last durable savepoint may be old.
-        is_wanted = cell.may_defer or bool(self._changes.withdrawn)
+        """Writes the deferred savepoint unless `cell` is its successor, and decides whether the save is shared.
+
+        The caller of save() chooses between the two with SaveQueue.end_replacement(), if both are complete.
+        """
+        if cell.replaces_deferred and not self._changes.whole and self._queue.begin_replacement():
+            self._changes.withdraw()
+        else:
+            self._queue.write_deferred()
+        # A successor must outlive the process as well, because the last durable savepoint may be old.
+        is_wanted = cell.may_defer or self._queue.is_replacing
         self.streaming.wants_sharing = cell.autosave and is_wanted and not self._changes.whole
 
     def save(self, cell: Any, max_bytes: int | None = None, budget: TimeBudget | None = None) -> bool:
@@ -278,13 +283,13 @@ class Saver:
         self.model_files.before_save()
         self.stranded.detect_failure(after_capture=False)
         self.streaming.can_repeat = bool(cell.done or cell.autosave) and not self.stopping
-        self._settle_deferred(cell)
         omits_gpu = cell.done and self.stranded.must_omit()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         self._needs_gpu = False
         if cell.autosave:  # the kernel may not be idle for hours, and the cell's schedule bounds the cost
             self._changes.forget_slow()
         try:
+            self._settle_deferred(cell)
             with self._changes.watchdog.watching():
                 variables, process = self.captured()
                 cell.names = self._cells.watch.fields(process)
@@ -293,6 +298,9 @@ class Saver:
                                                 None if whole else max_bytes, None if whole else budget)
             cell.unchanged = cell.done and self._changes.unchanged
             self.send(cell, image, whole, looked, started)
+        except CannotReplace:
+            os.close(image)
+            self._changes.forget()
         except SaveTooLarge as error:
             os.close(image)
             self._needs_gpu = isinstance(error, device_memory.GpuReleased)
@@ -369,6 +377,13 @@ class Saver:
         if queue.failures is not failures:
             raise RuntimeError(message("version-not-saved", why=queue.failures[-1][1]))
         return self._queue.version if wait else None
+
+    def store_pid(self) -> int:
+        """Returns the ID of the process that holds the store, or 0 if it is unknown."""
+        try:
+            return int(self._link.channel.peer_pid()) if self._link.channel else 0
+        except (Closed, OSError):
+            return 0
 
     def can_autosave(self, waiting_max: float) -> bool:
         """Whether a running cell can save without waiting for the daemon or for its GPU.

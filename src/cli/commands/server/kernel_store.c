@@ -1,7 +1,9 @@
-/* reitos kernel-store: what `%load_ext reitos` runs (python/reitos/guest/store.py). */
+/* reitos kernel-store: what `%load_ext reitos` runs (python/reitos/guest/store.py). A script runs
+ * it to replace its store's process (python/reitos/script/store_process.py). */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -10,6 +12,8 @@
 #include "cli/commands/table.h"
 #include "cli/runner/script_store.h"
 #include "history/notebook_file.h"
+
+#define CONTROL "REITOS_STORE_CONTROL" /* the descriptor of a script's control socket */
 
 /* Heap. */
 static char *name_lock_file(const char *folder, const char *notebook)
@@ -25,8 +29,13 @@ static int run_kernel_store(struct cli *c, struct err *e)
 {
     struct stat st;
     const char *notebook = c->operands[0];
-    if (fstat(STDIN_FILENO, &st) < 0 || !S_ISSOCK(st.st_mode) || notebook[0] != '/')
+    int control = sys.env(CONTROL) ? (int)strtol(sys.env(CONTROL), NULL, 10) : STDIN_FILENO;
+    if (fstat(control, &st) < 0 || !S_ISSOCK(st.st_mode) || notebook[0] != '/')
         return err_set(e, ERR_INVALID, "this command is for %%load_ext reitos; run that in a cell");
+    if (control != STDIN_FILENO) {
+        script_store_serve_again(c, c->operands[0], control);
+        return 0;
+    }
     autofree char *folder = xasprintf("%s/run/notebooks", c->conf.data);
     autofree char *log_path = xasprintf("%s/run/kernels.log", c->conf.data);
     autofree char *lock = name_lock_file(folder, notebook);
