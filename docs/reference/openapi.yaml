@@ -50,6 +50,7 @@ components:
         savepoint_count: {type: integer, description: "that can be chosen"}
         unfinished: {type: boolean, description: "whether it has a savepoint of unfinished work"}
         damaged: {type: boolean, description: "whether a part of its last save is lost"}
+        unsaved_cells: {type: array, items: {type: integer}, nullable: true, description: "the first and last execution count of the finished cells whose shared save is pending or was lost"}
     RunDetails:
       allOf:
         - {$ref: "#/components/schemas/Run"}

@@ -219,7 +219,7 @@ class Commands:
 
     def describe_saved(self, s):
         k = self.keeper
-        if s["under_way"]:
+        if s["under_way"] or k.saver.deferred:
             return message("status-not-on-disk")
         if not s["version"]:
             return message("status-nothing-saved-yet")
@@ -228,7 +228,8 @@ class Commands:
         saved = sum(counted(n) and n not in s["missing"] for n in k.changes.report if n)
         last, restored = k.saver.last, k.recovery.restored
         when = last.started + last.seconds if last else restored and restored.saved_at
-        is_all = saved > 1 and not s["missing"] and not ambient.excluded
+        is_incomplete = restored is not None and restored.is_incomplete(k.shell.user_ns)
+        is_all = saved > 1 and not s["missing"] and not ambient.excluded and not is_incomplete
         return (f"{'All ' * is_all}{plural(saved, 'variable')} {'is' if saved == 1 else 'are'} saved"
                 + (f" ({describe_time(when)})." if when else "."))
 

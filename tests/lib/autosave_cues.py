@@ -94,6 +94,12 @@ def hold_if(condition, name="hold"):
         [vars(offsets).update(ready_at=0) for offsets in sys.gettrace().values()]  # `for` would be a boundary
 
 
+def misjudge_long_cells():
+    """Lets earlier cells share their save with any cell, as they do with one that only turns out to be long."""
+    from reitos.state.saving.outlook import Outlook  # earlier releases import this file too
+    kernel.keeper.saver.forecaster.predict = lambda source, long_s: Outlook.QUICK
+
+
 def work_for(seconds):
     """Advances the clock that measures the work which a continued cell does not repeat."""
     service._active.execution.work._seconds += seconds

@@ -121,6 +121,7 @@ class Execution:
     def __init__(self, cells: CellTracker, files: WrittenFiles, on_change: Callable[[], None],
                  name: str = "", transcript: Transcript | None = None) -> None:
         self.source, self.began, self.count = cells.source, cells.began, cells.count
+        self._cells = cells
         self.cell_id = ""  # in the notebook, if the client sent it
         self._files, self._on_change, self._transcript = files, on_change, transcript
         self.key = key_of(name) or os.urandom(8).hex()
@@ -242,6 +243,8 @@ class Execution:
                    "attempt": f"{self._created_ns:x}"}
         if self.counters is not None:
             details["loss"] = self._loss
+        if self._cells.first_undurable != self.count:
+            details["first_unsaved"] = self._cells.first_undurable
         return {field: value for field, value in details.items() if value}
 
     def describe_log(self) -> dict[str, Any]:

@@ -84,6 +84,7 @@ class Autosave:
     undo_log: str = ""  # the name of its log; older savepoints lack it
     recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
     caveat: str | None = None  # why it is inexact although it is resumable; see caveats.py
+    first_unsaved: int | None = None  # the first earlier cell that `parent` may lack
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -111,6 +112,7 @@ class Autosave:
                    inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
                    is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
                    caveat=from_record(caveat) if caveat else None,
+                   first_unsaved=shown["autosave"].get("first_unsaved"),
                    recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))
 
     def find_verdict(self) -> verdict.Verdict | None:

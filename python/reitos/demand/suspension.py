@@ -122,7 +122,7 @@ class Suspension:
         if savepoint is not None:
             savepoint.needs_number = True
             ticket["code"] = savepoint.command
-            ticket["offer"] = (f"The cell is unfinished, and the variables are as before it. To resume it at "
+            ticket["offer"] = ("The cell is unfinished. To resume it at "
                                f"{savepoint.describe()}, run {savepoint.quoted_command()}.")
         self.flush_output()
         send_ticket(self._kernel, ticket)

@@ -31,6 +31,7 @@ from reitos.state.saving.background_check import BackgroundCheck
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.coalesce import can_share_save
+from reitos.state.saving.outlook import Outlook
 from reitos.state.saving.saver import Saver
 
 
@@ -55,6 +56,14 @@ class SaveScheduler:
                                         self._host))
         self._changes.foreign.clear()
         self._background.restart()
+
+    def before_request(self, request: dict[str, Any]) -> None:
+        """Saves the earlier cells, unless their save can wait for the request that is about to run."""
+        outlook = self._saver.predict(str((request.get("content") or {}).get("code", "")))
+        with self._cells.unfinished():  # IPython 9 has counted the cell already, which would hide its loss
+            self._saver.before_request(can_share_save(request), outlook)
+            if outlook is Outlook.LONG:
+                self._background.before_long_cell()
 
     def _is_probe(self, source: str) -> bool:
         """Whether the request that has ended was a tool's own. Some clients send the user's work as hidden
@@ -84,6 +93,7 @@ class SaveScheduler:
                 saver.state.schedule(cell)
                 if self._cells.began is not None:
                     saver.coalescer.note_cell(time.monotonic() - self._cells.began[1])
+                    saver.forecaster.note_run(source, cell.seconds, succeeded=cell.error is None)
                 gate.set_save_pending(True)
                 later = self._loop.call_soon if on_loop else self._loop.call_soon_threadsafe
                 later(saver.save_due, saver.defer)
@@ -110,7 +120,7 @@ class RequestEvents:
             self._saver.state.note_code(None)
         self._cells.busy = self._cells.silent = True
         request = self._kernel.get_parent("shell")
-        self._saver.before_request(can_share_save(request))
+        self._scheduler.before_request(request)
         request_id = (request.get("header") or {}).get("msg_id", "-")
         self._mark.set_request(request_id)
         self._status_file.record_request(request_id)

@@ -156,6 +156,8 @@ class StatusFile:
                   "request": self._request,
                   "failure": self._queue.complaint and self._queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._outcome}
+        if coalesced := self._saver.coalescer.cells:
+            status["coalesced_cells"] = coalesced[0], coalesced[-1]
         offered, running = self._autosave.savepoints.offered, self._autosave.savepoints.running
         cell = self._autosave.running
         if stopped := self.unfinished.stopped_here():

@@ -3,7 +3,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/cell_range.h"
 #include "base/log.h"
+#include "base/messages.h"
 #include "base/process/stop_cause.h"
 #include "shim/held.h"
 #include "shim/kernel_need.h"
@@ -144,10 +146,22 @@ static json_t *describe_death(const struct kernel *k, const char *cause)
     return json_sprintf("KernelDied: %s", cause);
 }
 
+/* Returns what follows the promise of a restore. Only the next process knows whether a save that
+ * was in flight has arrived, so this names just the cells that were never captured. Heap. */
+static char *make_advice(const struct kernel *k)
+{
+    autojson json_t *status = kfiles_status(&k->files);
+    autofree char *cells = cell_range_describe(json_object_get(status, "coalesced_cells"));
+    autofree char *advice = kernel_continue_advice(k);
+    if (!cells)
+        return STEAL(advice);
+    return xasprintf(". " MSG_EARLIER_CELLS_UNSAVED_TEXT "%s", cells, advice);
+}
+
 void kernel_say_failed(struct kernel *k, struct jmsg *request, const char *cause)
 {
     int goes_on = !k->messages->quiet && kernel_keeps_state(k);
-    autofree char *advice = kernel_continue_advice(k);
+    autofree char *advice = make_advice(k);
     autofree char *text =
         goes_on ? xasprintf("%s" STOP_ADVICE_RESTORED "%s", cause, advice) : xstrdup(cause);
     if (!k->messages->quiet) {

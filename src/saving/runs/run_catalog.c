@@ -148,6 +148,8 @@ static void free_history(struct run_history *h)
 {
     reset_history(h);
     json_decref(h->saves.newest.autosave);
+    json_decref(h->saves.first_unsaved.autosave);
+    json_decref(h->saves.last_unsaved.autosave);
     json_decref(h->saves.savepoint.autosave);
     json_decref(h->saves.mirrored.autosave);
     run_status_cache_free(&h->status_cache);

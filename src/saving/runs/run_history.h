@@ -21,13 +21,15 @@ struct run_save {
     struct chunk_id body;
     uint64_t version; /* 0: none */
     int64_t time_us;  /* when the state was captured */
+    int64_t cell;     /* its execution count; 0 if it has not been read */
     json_t *autosave; /* NULL if it is no savepoint, or has not been read */
     bool is_read, is_damaged, is_script, was_fetched;
 };
 
 /* From the chunk store. Kept between tables. */
 struct run_saves {
-    struct run_save newest;      /* version of any kind */
+    struct run_save newest;                      /* version of any kind that has state */
+    struct run_save first_unsaved, last_unsaved; /* coalesced cells that no cell's save includes */
     struct run_save savepoint;   /* at which it would continue, or the last of a finished run */
     struct run_save mirrored;    /* the latest that is whole in the mirror */
     uint64_t measured_digest;    /* of the versions that the following describe */

@@ -237,6 +237,10 @@ static void add_totals(json_t *row, const struct run *run)
     set_count(row, "savepoint_count", run_saves_count(run->saver));
     set_flag(row, "unfinished", run_saves_is_unfinished(run->saver));
     set_flag(row, "damaged", is_damaged);
+    json_int_t first = run->lead->saves.first_unsaved.cell,
+               last = run->lead->saves.last_unsaved.cell;
+    json_object_set_new(row, "unsaved_cells",
+                        first && last ? json_pack("[I,I]", first, last) : json_null());
 }
 
 json_t *run_json_row(const struct run *run)

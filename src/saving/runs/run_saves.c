@@ -137,6 +137,7 @@ void run_save_read(struct run_reader *r, const struct version_ref *version, stru
         return;
     }
     save->is_read = true;
+    save->cell = json_get_int(json_object_get(stored.record, "cell"), "execution_count", 0);
     save->is_script = json_get_bool(json_object_get(stored.record, "origin"), "script", 0);
     save->autosave = json_incref(json_object_get(stored.record, "autosave"));
     int64_t captured_us = sys_time_parse(json_get_str(save->autosave, "time", ""));
@@ -158,9 +159,31 @@ static void read_unless_newest(struct run_reader *r, const struct run_history *h
     json_incref(save->autosave);
 }
 
+static const struct version_ref *find_parent(const struct run_history *h,
+                                             const struct version_ref *version)
+{
+    return version_ref_find(h->versions, (size_t)(version - h->versions), version->parent);
+}
+
+/* Reads the log entries without state with which the line that leads to `last` ends. */
+static void read_unsaved(struct run_reader *r, struct run_history *h,
+                         const struct version_ref *last)
+{
+    if (last && last->autosave)
+        last = find_parent(h, last);
+    const struct version_ref *first = NULL;
+    for (const struct version_ref *v = last; v && v->coalesced; v = find_parent(h, v))
+        first = v;
+    run_save_read(r, first, &h->saves.first_unsaved);
+    run_save_read(r, first ? last : NULL, &h->saves.last_unsaved);
+}
+
 void run_saves_read(struct run_reader *r, struct run_history *h)
 {
     const struct version_ref *newest = h->version_count ? &h->versions[h->version_count - 1] : NULL;
+    read_unsaved(r, h, newest);
+    if (newest)
+        newest = version_ref_find_saved(h->versions, h->version_count, newest->number);
     run_save_read(r, newest, &h->saves.newest);
     read_unless_newest(r, h, find_savepoint(h), &h->saves.savepoint);
 }

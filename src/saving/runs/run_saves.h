@@ -20,7 +20,7 @@ struct run_reader {
 /* Makes `save` describe `version`, which may be NULL. The caller releases save->autosave. */
 void run_save_read(struct run_reader *r, const struct version_ref *version, struct run_save *save);
 
-/* Updates h->saves.newest and h->saves.savepoint. */
+/* Updates h->saves.newest, h->saves.savepoint and the unsaved cells. */
 void run_saves_read(struct run_reader *r, struct run_history *h);
 /* Updates the other fields, unless that was done too recently for its cost. Needs h->state. */
 void run_saves_measure(struct run_reader *r, struct run_history *h);

@@ -23,7 +23,8 @@ def nb(daemon, request):
     """Each cell that changes `x` now waits to share its save, on timers that do not expire."""
     notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
     timers = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
-    notebook.run(f"{timers}\nimport numpy as np\nx = np.zeros(500_000)")
+    notebook.run(f"{timers}\n__import__('autosave_cues').misjudge_long_cells()\n"
+                 "import numpy as np\nx = np.zeros(500_000)")
     notebook.settle(2)
     yield notebook
     notebook.close()

@@ -7,6 +7,7 @@ from long_cells import CUES, LongCellNotebook, start_daemon
 from waiting import code_setting_timers
 
 COALESCE = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
+COALESCE += "\n__import__('autosave_cues').misjudge_long_cells()"
 SETUP = f"{COALESCE}\nimport numpy as np\nx = np.arange(500_000.)", "x += 1; rate = 2", "steps = 6"
 LOOP = "for i in range(steps):\n    x *= rate; save_if(i == 2); kill_if(i == 4)"
 

@@ -17,7 +17,8 @@ POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalesce
 def open_notebook(daemon, name="a.ipynb"):
     """Cell [1] is a large save. Timers are too long to expire, so machine load decides nothing."""
     nb = Notebook(daemon, name)
-    policy = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
+    policy = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9,
+                                 precaution_s=0)
     nb.process = int(nb.text(f"{policy}\nimport numpy as np, os\nx = np.arange(500_000.)\nprint(os.getpid())"))
     nb.settle(1)
     return nb

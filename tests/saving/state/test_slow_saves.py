@@ -35,7 +35,8 @@ def shared():
 def nb(shared, request):
     """Cell [1] is a slow save. Timers are too long to expire, so machine load decides nothing."""
     nb = Notebook(shared, request.node.name + ".ipynb")
-    nb.process = int(nb.text(f"{code_setting_timers(defer_s=600, cooldown_max_s=600)}\nimport os, records\n"
+    timers = code_setting_timers(defer_s=600, cooldown_max_s=600, precaution_s=0)
+    nb.process = int(nb.text(f"{timers}\nimport os, records\n"
                              "rows = [records.Record() for _ in range(15)]\nprint(os.getpid())"))
     nb.settle(1)
     yield nb

@@ -110,6 +110,11 @@ def describe_time(seconds):
     return time.strftime("%H:%M" if then[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", then)
 
 
+def describe_unsaved(first: int, last: int, fate: str = "not saved") -> str:
+    """Returns a sentence, without its full stop, that names the cells whose results are missing."""
+    return f"Cells [{first}] to [{last}] were {fate}" if first < last else f"Cell [{last}] was {fate}"
+
+
 def missing_of(report):
     """{name: why}. The reason begins with the object's path, which for the name itself says nothing new."""
     return {n: why.removeprefix(f"{n}: ").removeprefix("Unsaveable: ")
@@ -185,6 +190,12 @@ class Restored:
         said = message("details-still-missing", names=", ".join(missing)) if missing else ""
         return [text for text in (self.loading(), said) if text]
 
+    def is_incomplete(self, namespace: dict[str, object]) -> bool:
+        """Returns whether a variable is still missing, or cells were lost and none has been saved since."""
+        if self.lost and not self.past:
+            return True
+        return any(name not in namespace for name in self.missing())
+
     def headline(self):
         """The cause, and how much is back."""
         if self.error:
@@ -211,15 +222,14 @@ class Restored:
             is_explained = self.has_own_advice() and not self.statements
             return "" if is_explained else self.recompute_advice()
         first, last, source = self.lost
-        cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
         if self.offer and first == last != self.savepoint_cell:
             return f"Cell [{last}] did not finish, and the variables are from before it. {self.offer}."
-        fate = "lost" if self.damaged else "not saved"
+        unsaved = describe_unsaved(first, last, "lost" if self.damaged else "not saved")
         if self.offer:
-            return f"{cells} {fate}. {self.offer}, or start again from cell [{first}]."
-        said = f"{cells} {fate}. Run {'them' if first < last else 'it'} again"
+            return f"{unsaved}. {self.offer}, or start again from cell [{first}]."
+        said = f"{unsaved}. Run {'them' if first < last else 'it'} again"
         if self.is_native_crash:
-            said = f"{cells} {fate}. {message('fix-crash-first')}"
+            said = f"{unsaved}. {message('fix-crash-first')}"
         if not source.strip():
             return said + "."
         return said + ". The last one was" * (first < last) + f": {excerpt(source)}"

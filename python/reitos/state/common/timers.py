@@ -25,6 +25,9 @@ class Timers:
     defer_s: float = 0.25  # idle time after which a deferred save is captured
     slow_save_s: float = 0.08  # a save that is known to take this long is deferred
     save_budget_s: float = 0.25  # any other save yields after this time
+    long_cell_s: float = 3  # earlier cells are saved before a cell that is expected to run for this long
+    precaution_s: float = 1  # in each cooldown_max_s, for saves before cells whose run time is unknown
+    precaution_bytes: int = 1 << 30  # a larger change is not copied before such a cell
 
     # The reducer of one object (python/reitos_state/enc_obj.c).
     slow_reducer_s: float = 1  # from here on it is called when the kernel is idle, not after each cell

@@ -21,7 +21,15 @@ from reitos.state.common.mark import Mark
 from reitos.state.common.names import user_names
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.record import text_of
-from reitos.state.common.restored import EDITOR_VARIABLE, Restored, abridged, describe_time, shown, woken
+from reitos.state.common.restored import (
+    EDITOR_VARIABLE,
+    Restored,
+    abridged,
+    describe_time,
+    describe_unsaved,
+    shown,
+    woken,
+)
 from reitos.state.daemon.channel import Closed, close_all, read_json
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.mirror_status import MirrorStatus
@@ -56,6 +64,7 @@ ERROR_PAUSE_S = 300
 MARK_RESUMING = "resuming"  # as in src/kernels/shim/kernel_life.c
 # What the daemon concludes from a run without a recorded end, also if only its process crashed.
 CAUSES_OF_ANY_CRASH = "server-killed", "host-lost", "job-ended"
+CAUSES_WITHOUT_RECORD = *CAUSES_OF_ANY_CRASH, "host-restarted"  # of the last cell that ran
 PYTHON = "{}.{}".format(*sys.version_info)
 
 
@@ -63,6 +72,7 @@ class SavepointOffer(Protocol):
     count: int
     source: str
     needs_number: bool
+    first_unsaved: int | None
 
     def offer(self) -> str: ...
 
@@ -107,6 +117,7 @@ class Recovery:
         self._notice = ""
         self._image: list[int] | None = None  # descriptors of the image and of its packs
         self._looked: list[str] | None = None  # variables that the image's save compared; None for all
+        self._last_coalesced = 0  # the last cell with a log entry, if the image lacks its results
         self._read_error: str | None = None  # why the daemon could not read the version
         self._damaged: dict[str, str] | None = None  # mapped arrays that failed verification, once known
         self._fallback: dict[str, int] | None = None  # the damaged version that an earlier one replaces
@@ -147,6 +158,7 @@ class Recovery:
             self._image = files[:]
             files.clear()
             self._looked = None if reply.get("covered") else record.get("looked")
+            self._last_coalesced = record["cell"]["execution_count"] if record.get("coalesced") else 0
 
     def _offer_other_path(self) -> None:
         if self._notices.rounds or not self.mirror.is_used or self._queue.version or self.state.last_run:
@@ -337,15 +349,22 @@ class Recovery:
         """Notes the cell that the last kernel was running, as a process that crashed would have."""
         run, saved = self.last_run, self._host.execution_count
         interrupted = run.get("cell") or 0
-        last = interrupted or run.get("last_cell") or 0
+        last = max(interrupted or run.get("last_cell") or 0, self._last_coalesced)
         self._mark.before = None
         if restored.error:
             return
         if autosave := savepoints.find_unfinished(restored.version):
-            self._mark.before = autosave.count, [autosave.count], autosave.count, autosave.source
-            if last > autosave.count:
+            first = saved if self._last_coalesced else autosave.count  # for a savepoint of an earlier release
+            first = autosave.first_unsaved or first
+            self._mark.before = autosave.count, [first], autosave.count, autosave.source
+            if last == autosave.count + 1:
                 restored.notes.append(message("later-cell-unsaved", count=last))
-        elif last >= saved:
+            elif last > autosave.count:
+                restored.notes.append(message("later-cells-unsaved", first=autosave.count + 1, last=last))
+            return
+        if run.get("cause") in CAUSES_WITHOUT_RECORD and not (interrupted or run.get("last_cell")):
+            restored.notes.append(message("later-cells-unknown", count=max(last, saved - 1)))
+        if last >= saved:
             self._mark.before = last, [saved], last, ""
         elif interrupted:
             note = message("interrupted-cell-included", count=interrupted)
@@ -356,6 +375,8 @@ class Recovery:
     def _offer_first_cell(self, savepoints: SavepointFinder) -> None:
         if self.last_run and (autosave := savepoints.find_unfinished(None)):
             self._notice = f"The last kernel ended during its first cell. {autosave.offer()}."
+            if first := autosave.first_unsaved:
+                self._notice = f"{describe_unsaved(first, autosave.count)}. {autosave.offer()}."
             self._notices.tell(coded("nothing-restored", self._notice))
 
     def would_hide_state(self, result: Any) -> bool:
@@ -371,8 +392,13 @@ class Recovery:
     def _tell_empty(self, savepoints: SavepointFinder) -> None:
         self._notice = "The kernel crashed before any of its state was saved. It starts empty."
         before = self._mark.before
-        if before and (autosave := savepoints.find_offer((before[2], before[2], before[3]), None)):
-            self._notice = f"The kernel crashed during its first cell, and starts empty. {autosave.offer()}."
+        autosave = before and savepoints.find_offer((before[2], before[2], before[3]), None)
+        if before and 0 < before[1][0] < before[2]:
+            self._notice += f" {describe_unsaved(before[1][0], before[2])}."
+        elif autosave:
+            self._notice = "The kernel crashed during its first cell, and starts empty."
+        if autosave:
+            self._notice += f" {autosave.offer()}."
         self._tell_outcome(Notice(coded("nothing-restored", self._notice), True))
 
     def _tell_outcome(self, notice: Notice) -> None:

@@ -28,6 +28,7 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 
 BACKOFF = 4
+LEFT_FOR_IDLE = "that is left for when the kernel is idle"  # stored, so it cannot change; see enc_obj.c
 REST_FACTOR = 10  # repeated checks of a slow state take at most a tenth of the time
 
 
@@ -72,6 +73,21 @@ class BackgroundCheck:
         if saver.last is not None and not (saver.off or self._cells.busy):
             with shielded():
                 saver.context.copy().run(self.compare, False, Background(saver.last, set()))
+
+    def before_long_cell(self) -> None:
+        """Saves what has been left for an idle kernel: coalesced cells, and objects with slow reducers."""
+        saver = self._saver
+        has_slow = any(LEFT_FOR_IDLE in str(why) for _, why in self._changes.missing.values())
+        if not (saver.deferred or has_slow) or saver.last is None or saver.off or saver.stranded.exists():
+            return
+        if not self._link.mine() or not self._link.welcomed or gate.comparison_needs_lease():
+            return
+        with shielded(), device_memory.queueing(False):
+            try:
+                saver.context.copy().run(self.compare, may_yield=False)
+            except BaseException:  # a reducer of the notebook may raise anything
+                self._notices.log_error("cannot save the earlier cells before a long one")
+                self._changes.forget()
 
     def _schedule(self) -> None:
         if self._timer is not None:

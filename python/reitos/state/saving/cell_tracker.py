@@ -70,6 +70,11 @@ class CellTracker:
         first, last, _ = self._undurable
         return first <= last
 
+    @property
+    def first_undurable(self) -> int | None:
+        """The first cell that no version is known to have, if there is one."""
+        return self._undurable[0] if self.has_undurable_cells() else None
+
     def record_start(self, changes_state: bool) -> None:
         """Notes the running cell where the next process finds it after a crash."""
         if changes_state:

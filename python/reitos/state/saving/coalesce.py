@@ -5,6 +5,9 @@ save is deferred until the kernel has been idle for a moment. If the next cell s
 cell is coalesced: it gets a log entry without state, and the next save includes its changes.
 
 A slow save is deferred in the same way, without a cooldown, until too much work is unsaved.
+
+A cell that is expected to run for long (outlook.py) shares no save. Before one whose run time is unknown, a
+deferred save is captured as a *precaution*, if that fits into a small allowance of time.
 """
 
 from __future__ import annotations
@@ -37,7 +40,12 @@ class Coalescer:
     seq: int = 0
     size: int = 0
     started: float = 0.0
+    blocked: float = 0.0  # for how long it kept the kernel waiting
     cooldown_end: float = -math.inf
+
+    # The allowance for precautions.
+    precautions_since: float = -math.inf
+    precautions_took: float = 0.0
 
     def may_defer(self) -> bool:
         return self.enabled and not self.urgent and self.clock() < self.cooldown_end
@@ -49,6 +57,21 @@ class Coalescer:
             at_risk += self.clock() - self.yielded_at
         limit = max(timers.cooldown_max_s, timers.blocking_factor * cost)
         return self.enabled and not self.urgent and at_risk < limit
+
+    def long_cell_s(self, cost: float) -> float:
+        """Returns the run time that justifies a save before a cell. `cost` is that of a slow save."""
+        affordable = timers.blocking_factor * max(cost, self.blocked)
+        return max(timers.long_cell_s, min(affordable, timers.cooldown_max_s))
+
+    def precaution_allowance(self) -> float:
+        """Returns the time that a precaution may take now."""
+        if self.clock() >= self.precautions_since + timers.cooldown_max_s:
+            self.precautions_since = self.clock()
+            self.precautions_took = 0.0
+        return timers.precaution_s - self.precautions_took
+
+    def note_precaution(self, started: float) -> None:
+        self.precautions_took += self.clock() - started
 
     def note_cell(self, duration: float) -> None:
         if self.yielded_at is None:  # otherwise the clock counts it
@@ -63,7 +86,7 @@ class Coalescer:
         self.unsaved_work, self.yielded_at = 0.0, None
         if size >= timers.large_save_bytes:
             self.seq, self.size, self.started = seq, size, started
-            blocked = self.clock() - started
+            blocked = self.blocked = self.clock() - started
             self.cooldown_end = self.clock() + max(timers.cooldown_max_s, timers.blocking_factor * blocked)
 
     def note_continued(self, cells: list[int]) -> None:

@@ -11,6 +11,7 @@ state_files = files(
   'image_writer.py',
   'model_catalog.py',
   'model_files.py',
+  'outlook.py',
   'oversized.py',
   'save_state.py',
   'saver.py',

@@ -39,6 +39,7 @@ from reitos.state.saving.health import Health
 from reitos.state.saving.held import Held
 from reitos.state.saving.image_writer import collect
 from reitos.state.saving.model_files import ModelFiles
+from reitos.state.saving.outlook import Forecaster, Outlook
 from reitos.state.saving.oversized import Oversized
 from reitos.state.saving.save_state import SaveState
 from reitos.state.saving.stranded import StrandedWork
@@ -68,6 +69,7 @@ class Saver:
         self.state = SaveState(self._on_deferred)
         self.held = Held()
         self.coalescer = Coalescer()
+        self.forecaster = Forecaster(host)
         self.streaming = self._changes.streaming = Streaming(link, queue, os.path.dirname(mark.path))
         self.model_files = ModelFiles(loop, changes, notices)
         self.streaming.make_offer = self.model_files.make_offer
@@ -152,11 +154,17 @@ class Saver:
         self._cells.on_durable(count)
         self.coalescer.note_durable(seq)
 
-    def before_request(self, can_share_save: bool) -> None:
+    def predict(self, source: str) -> Outlook:
+        """Returns the outlook of the cell that is about to run, or QUICK if no work is waiting for a save."""
+        if self.due is None and not self.deferred and not self._changes.slow:
+            return Outlook.QUICK
+        return self.forecaster.predict(source, self.coalescer.long_cell_s(self._changes.costs.total()))
+
+    def before_request(self, can_share_save: bool, outlook: Outlook) -> None:
         """Saves what the previous cell left, or coalesces it with the cell that is about to run."""
         device_memory.reset_limits()
         if self.due is not None:
-            self.save_due(self._coalesce if can_share_save else None)
+            self.save_due(self._coalesce if can_share_save else None, outlook=outlook)
         request = self._host.request()
         self.unsaved.on_request(request)
         self.health.on_request(request)
@@ -164,10 +172,12 @@ class Saver:
 
     # ---- capturing ----
 
-    def save_due(self, postpone: Callable[[Any], None] | None = None, until_request: bool = False) -> None:
+    def save_due(self, postpone: Callable[[Any], None] | None = None, until_request: bool = False,
+                 outlook: Outlook = Outlook.QUICK) -> None:
         """postpone(cell) is called instead of a large or slow save that may be deferred.
 
         until_request: the kernel is idle, so postpone the save only if a request arrives meanwhile.
+        outlook: that of the cell that is about to run.
         """
         can_save = not self._link.refused and self._link.mine()
         cell = self.state.take(may_postpone=can_save and postpone is not None)
@@ -178,7 +188,9 @@ class Saver:
         with shielded():
             try:
                 self._let_reply_go()
-                attempt = self._save_until_request if until_request else self._save_unless_deferrable
+                attempt: Callable[[Any], bool] = self._save_until_request
+                if not until_request:
+                    attempt = functools.partial(self._save_unless_deferrable, outlook=outlook)
                 if not postpone:
                     self.save(cell)
                 elif not attempt(cell):
@@ -195,11 +207,19 @@ class Saver:
                 self.stranded.watch()
                 self.status_changed.emit()
 
-    def _save_unless_deferrable(self, cell: Any) -> bool:
+    def _save_unless_deferrable(self, cell: Any, outlook: Outlook) -> bool:
         if self.stranded.is_overdue():
             return self.save(cell)
         if self.stranded.exists() and self._can_coalesce():
             return False
+        with device_memory.queueing(not self.coalescer.enabled or self.stopping):
+            if outlook is Outlook.LONG:
+                return self.save(cell)
+            if self._save_if_cheap(cell):
+                return True
+            return outlook is Outlook.UNKNOWN and self._save_as_precaution(cell)
+
+    def _save_if_cheap(self, cell: Any) -> bool:
         may_defer = self._may_defer()
         if may_defer and self.deferred:
             return False
@@ -207,8 +227,22 @@ class Saver:
         if self._may_yield():
             stop_fd = None if self._cells.busy else wakeup_fd(self._loop)
             budget = TimeBudget(timers.save_budget_s, stop_fd, timers.slow_save_s)
-        with device_memory.queueing(not self.coalescer.enabled or self.stopping):
-            return self.save(cell, timers.large_save_bytes if may_defer else None, budget)
+        return self.save(cell, timers.large_save_bytes if may_defer else None, budget)
+
+    def _save_as_precaution(self, cell: Any) -> bool:
+        """Saves within the allowance for precautions. Returns whether that was enough."""
+        coalescer = self.coalescer
+        allowance = coalescer.precaution_allowance()
+        if allowance < timers.slow_save_s:
+            return False
+        started = coalescer.clock()
+        try:
+            if self.writing_large() and not self._queue.wait_until_durable(self._queue.seq, allowance):
+                return False  # the save would wait for the rest of that stream
+            left = allowance - (coalescer.clock() - started)
+            return self.save(cell, timers.precaution_bytes, TimeBudget(left, None, left))
+        finally:
+            coalescer.note_precaution(started)
 
     def _save_until_request(self, cell: Any) -> bool:
         stop_fd = wakeup_fd(self._loop)
@@ -372,6 +406,7 @@ class Saver:
         self.state.note_code(cells.source)
         with cells.unfinished(), shielded(in_cell=cells.busy):
             self.save(cells.savepoint_record())
+        self.status_changed.emit()
         if wait and not queue.wait_until_durable(seq, wait):
             raise RuntimeError("the version is not durable yet: the daemon does not answer")
         if queue.failures is not failures:

@@ -4,6 +4,7 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
+#include "base/formats/cell_range.h"
 #include "base/formats/shell_word.h"
 #include "base/messages.h"
 #include "cli/commands/runs/runs.h"
@@ -186,9 +187,19 @@ static void print_runs(const json_t *runs, bool has_mirror)
     print_table(rows, columns, count);
 }
 
+static void print_unsaved_cells(const json_t *run)
+{
+    autofree char *cells = cell_range_describe(json_object_get(run, "unsaved_cells"));
+    if (cells)
+        runs_print_line(stdout, MSG_RUNS_CELLS_UNSAVED_TEXT, json_get_str(run, "name", ""), cells);
+}
+
 void runs_print_list(const json_t *list)
 {
-    print_runs(json_object_get(list, "runs"), json_is_object(json_object_get(list, "mirror")));
+    const json_t *runs = json_object_get(list, "runs");
+    print_runs(runs, json_is_object(json_object_get(list, "mirror")));
+    for (size_t i = 0; i < json_array_size(runs); i++)
+        print_unsaved_cells(json_array_get(runs, i));
 }
 
 static void print_field(const char *label, const char *text)
@@ -224,6 +235,7 @@ void runs_print_details(const json_t *run)
     print_field("Folder", json_get_str(run, "folder", NULL));
     print_field("Host", json_get_str(run, "host", NULL));
     putchar('\n');
+    print_unsaved_cells(run);
     if (!json_array_size(savepoints)) {
         runs_print_line(stdout, MSG_RUNS_NO_SAVEPOINT_TEXT, json_get_str(run, "name", ""));
         return;
