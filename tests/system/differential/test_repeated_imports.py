@@ -186,6 +186,21 @@ def test_a_module_is_imported_in_the_folder_of_its_first_import(cli):
     assert sorted(os.listdir(cli.work / "data")) == ["cue-kill", "cue-save"]
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("package", ["__init__.py", "effects.py"])
+def test_the_package_of_a_main_module(cli, package):
+    """Without __init__.py, the package's modules have no saved variables."""
+    (cli.work / "project").mkdir()
+    (cli.work / "project/effects.py").touch()
+    (cli.work / "project" / package).write_text("open('log', 'w').close()")
+    body = "import project.effects; print(step, file=open('log', 'a'), flush=True)"
+    (cli.work / "project/train.py").write_text(LOOP.format(body=body))
+    command = "run", "--resume", "--", PYTHON, "-m", "project.train"
+    assert cli.start(*command, stdout=None, stderr=None).wait(DEADLINE) != 0
+    assert "Continuing" in cli(*command).err
+    assert (cli.work / "log").read_text() == "0\n1\n2\n3\n"
+
+
 def test_loading_a_variable_leaves_the_files_of_its_run_alone(cli):
     kill_script(cli, "open('log', 'w').close()\nclass Model: pass",
                 "model = project.Model(); print(step, file=open('log', 'a'), flush=True)")

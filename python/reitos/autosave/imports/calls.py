@@ -10,12 +10,10 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import shutil
 import sys
 import threading
-from collections.abc import Callable
-from types import ModuleType
-from typing import Any
+from types import FrameType, ModuleType
+from typing import Any, NamedTuple
 
 from reitos.autosave.imports.descriptors import Descriptors
 from reitos.autosave.imports.programs import Programs
@@ -24,6 +22,8 @@ from reitos.autosave.setup import file_calls
 from reitos.autosave.setup.file_calls import FileCalls, Function
 from reitos.patches.patching import Patch
 
+SESSION = "reitos.autosave.imports.session"  # its frames lie just outside those of the imported module
+ENGINE = "reitos.autosave.", "reitos.carry.", "reitos.state.daemon.", "reitos.state.saving."
 PROBES = "stat", "access"  # with which a module asks whether a file exists
 ONLY_READING = {*file_calls.READERS, "listdir", "scandir", "getcwd"}
 NATIVE_WRITERS = ("torch", "save", 1, "f"), ("safetensors.torch", "save_file", 1, "filename"), \
@@ -33,11 +33,30 @@ SWITCHES = Patch("open, shutil.rmtree, the file functions of os, os.system, subp
                  "Only while a restore imports one of your modules: keeps it from changing files again.")
 
 
+class Place(NamedTuple):
+    holder: Any  # a module or a class
+    attribute: str
+    plain: object
+    replacement: object
+
+
 class _Active(threading.local):
     calls: Calls | None = None
 
 
 _active = _Active()
+
+
+def _is_engine(frame: FrameType | None) -> bool:
+    """Returns whether REITOS makes a call for itself, as when an audit event extends an undo log."""
+    while frame is not None:
+        module = str(frame.f_globals.get("__name__"))
+        if module == SESSION:
+            return False
+        if module.startswith(ENGINE) and module not in (__name__, file_calls.__name__):
+            return True
+        frame = frame.f_back
+    return False
 
 
 class Switch:
@@ -53,7 +72,7 @@ class Switch:
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
         calls = _active.calls
-        if calls is None or calls.pid != os.getpid():
+        if calls is None or calls.pid != os.getpid() or _is_engine(sys._getframe(1)):
             return self.__wrapped__(*args, **named)
         return calls.call(self.__wrapped__, args, named)
 
@@ -85,18 +104,18 @@ class Calls(FileCalls):
         self.pid = os.getpid()
         self._view, self._descriptors, self._programs = view, descriptors, programs
         self._wrapper_of: dict[int, Function] = {}  # by the id() of the plain function
-        self._places: list[tuple[Any, str, Any]] = []  # (module or class, attribute, what replaces it)
+        self._places: list[Place] = []
         self._searched: set[str] = {"posix", "_io", "_sqlite3"}  # the import system uses the first two
         for wrapper in self._wrappers():
             self._add(wrapper)
         self._add(self._wrap(os.truncate, self._translating(view.to_truncate)))
-        self._add(self._wrap(shutil.rmtree, self._remove_tree))
+        self._add(self._wrap(os.mkdir, self._make_folder))
         self._add(programs.wrap_system(os.system))
         for name, class_name in file_calls.HOLDERS:
             if holder := getattr(sys.modules.get(name), class_name, None):
                 self._search(holder)
         popen = sys.modules["subprocess"].Popen
-        self._places.append((popen, "__init__", self._wrap_popen(popen.__init__)))
+        self._places.append(Place(popen, "__init__", popen.__init__, self._wrap_popen(popen.__init__)))
 
     def _add(self, wrapper: Any) -> None:
         self._wrapper_of[id(wrapper.__wrapped__)] = wrapper
@@ -128,6 +147,14 @@ class Calls(FileCalls):
             with self.plainly():
                 self._programs.start(plain, is_awaited, args, named)
         return start
+
+    def _make_folder(self, path: str, call: Function, *rest: object, **named: object) -> None:
+        """Makes the real call for a missing folder, which keeps its mode."""
+        if not os.path.lexists(self._view.to_read(path)) and self._view.to_create(path) == path:
+            call(path)
+            self._view.made.add(path)
+        else:
+            self._view.make_folder(path)
 
     def _connect(self, path: str, call: Function, *rest: Any, **named: Any) -> Any:
         real = self._view.to_change(path)
@@ -190,7 +217,7 @@ class Calls(FileCalls):
         for attribute, value in list(vars(holder).items()):
             plain = value.__func__ if type(value) is staticmethod else value
             if id(plain) in self._wrapper_of:
-                self._places.append((holder, attribute, Switch(plain)))
+                self._places.append(Place(holder, attribute, value, Switch(plain)))
 
     def _search_new_modules(self) -> None:
         new = {name: module for name, module in list(sys.modules.items())
@@ -206,25 +233,22 @@ class Calls(FileCalls):
 
     def adopt(self, module: ModuleType) -> None:
         """Follows the switches that a module has copied during its import."""
-        self._places += [(module, attribute, value) for attribute, value in vars(module).items()
-                         if type(value) is Switch]
+        self._places += [Place(module, attribute, value.__wrapped__, value)
+                         for attribute, value in vars(module).items() if type(value) is Switch]
 
     def turn_on(self) -> None:
         self._search_new_modules()
-        for holder, attribute, replacement in self._places:
-            present = vars(holder).get(attribute)
-            if (present.__func__ if type(present) is staticmethod else present) is replacement.__wrapped__:
+        for holder, attribute, plain, replacement in self._places:
+            if vars(holder).get(attribute) is plain:
                 SWITCHES.replace(holder, attribute, replacement)
         _active.calls = self
 
     def turn_off(self) -> None:
         """Leaves alone what the import has replaced itself."""
         _active.calls = None
-        for holder, attribute, replacement in self._places:
+        for holder, attribute, plain, replacement in self._places:
             if vars(holder).get(attribute) is replacement:
-                is_static = isinstance(holder, type) and type(replacement) is Switch
-                plain: Callable[..., Any] = replacement.__wrapped__
-                setattr(holder, attribute, staticmethod(plain) if is_static else plain)
+                setattr(holder, attribute, plain)
         with contextlib.suppress(FileNotFoundError):  # the folder was deleted
             if (folder := self._view.shown(os.getcwd())) != os.getcwd():
                 os.makedirs(folder, exist_ok=True)

@@ -1,9 +1,10 @@
 """Decides which of the programs that a repeated import starts are really run.
 
 No view can divert a program, and the first import has run it already. So a program is skipped, and appears to
-succeed, with these exceptions: the module reads its output, leaves it running, or lacks a file that the command
-mentions. Even then, it is skipped if its command or script is seen to change an existing file. The folders of a
-skipped `mkdir` are made. A program whose output is read, and that changes files in another way, does so again.
+succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output, leaves it
+running, or lacks a file that the command mentions. Even then, it is skipped if its command or script is seen to
+change an existing file. The folders of a skipped `mkdir` are made. A program whose output is read, and that
+changes files in another way, does so again.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ SHELLS = {"sh", "bash", "dash", "zsh"}
 CHANGE_OPERANDS = {"rm", "rmdir", "unlink", "mv", "truncate", "shred", "tee"}
 CHANGE_LAST = {"cp", "ln", "rsync"}
 CHANGE_WITH_OPTION = {"find": {"-delete", "rm"}, "sed": {"-i"}}
+ONLY_ASKING = {"which", "type", "command", "hash", "test", "[", "grep", "pgrep", "ls", "cmp", "nvidia-smi"}
 PYTHON_REMOVAL = re.compile(r"\b(rmtree|os\.remove|unlink)\(")
 
 
@@ -64,6 +66,8 @@ class Command:
         self.text = text
         self.folders: list[str] = []  # the operands of mkdir
         self.is_destructive = False
+        self.only_asks = all(words[0] in ONLY_ASKING or "--version" in words
+                             for words in filter(None, _simple_commands(text)))  # its status is the answer
         self._scripts: set[str] = set()
         self._examine(text, folder)
 
@@ -139,7 +143,7 @@ class Programs:
     def _may_run(self, text: str, folder: Any, is_used: bool) -> bool:
         command = Command(text, self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir))))
         if not command.is_destructive:
-            if is_used or self._is_needed(command):
+            if is_used or command.only_asks or self._is_needed(command):
                 return True
             self._skipped.append(command)
         for path in command.folders:

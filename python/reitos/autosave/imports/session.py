@@ -23,6 +23,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
+from reitos.autosave.files import events
 from reitos.autosave.imports import is_users
 from reitos.autosave.imports.calls import Calls, Switch
 from reitos.autosave.imports.descriptors import Descriptors
@@ -154,7 +155,9 @@ class Session:
             shutil.rmtree(self._folder, ignore_errors=True)
 
     def _settle(self) -> None:
-        gc.collect()  # what the restore has replaced must be closed while it leads to the copies
+        open_paths = [path for _, path, _ in events.file_descriptors()]
+        if any(path in self._view.created or self._view.shown(path) != path for path in open_paths):
+            gc.collect()  # what the restore has replaced must be closed while it leads to the copies
         try:
             self._leftovers.settle()
         except OSError as error:

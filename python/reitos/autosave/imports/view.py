@@ -32,6 +32,7 @@ class View(overlay.Overlay):
         self.created: set[str] = set()  # real files and folders
         self.moved: set[str] = set()  # the new names of older files and folders
         self.missed: set[str] = set()  # paths that the import has looked for in vain
+        self._bytes_to_move = overlay.COPY_BYTES_MAX  # of older files, which are copied for that
         overlay._real_folder.cache_clear()  # links may have changed since the last restore
 
     def locate(self, path: str, follows_link: bool) -> str | None:
@@ -115,9 +116,10 @@ class View(overlay.Overlay):
         upper = self._to_create_privately(target)
         if real != source:
             os.replace(real, upper)
-        elif self._is_too_large(source):
+        elif not os.path.islink(source) and os.lstat(source).st_size > self._bytes_to_move:
             os.replace(self._to_hollow_copy(source), upper)
         else:
+            self._bytes_to_move -= os.lstat(source).st_size
             shutil.copy2(source, upper, follow_symlinks=False)
         self._hidden.add(source)
 

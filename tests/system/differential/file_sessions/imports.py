@@ -85,7 +85,8 @@ prepare()""", "NAME.log.error(f'NAME @{i}')",
     "import_shell": imported("subprocess.run('rm -rf out && mkdir out', shell=True, cwd='NAME', check=True, "
                              "capture_output=True)", RESULT),
     "import_redirects": imported("os.system('echo NAME header > NAME/a')", APPEND),
-    "import_reads_program": imported("assert subprocess.check_output(['echo', 'x']) == b'x\\n'", APPEND),
+    "import_reads_program": imported("assert subprocess.check_output(['echo', 'x']) == b'x\\n'\n"
+                                     "assert os.system('test -e NAME/missing') != 0", APPEND),
     # ---- other modules ----
     "import_nested": imported("import colorsys, NAME_inner", APPEND,
                               module("NAME_inner", "open('NAME/a', 'w').close()")),
@@ -96,6 +97,7 @@ prepare()""", "NAME.log.error(f'NAME @{i}')",
 Path('NAME/a').write_text('NAME header\\n')
 assert Path('NAME/a').read_text() == 'NAME header\\n'
 with tempfile.TemporaryDirectory() as folder:
+    assert os.stat(folder).st_mode & 0o777 == 0o700
     Path(folder, 'x').write_text('x')
     assert subprocess.check_output(['cat', f'{folder}/x']) == b'x'
 del folder""", APPEND),
