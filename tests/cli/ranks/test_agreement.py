@@ -266,3 +266,20 @@ def test_nobody_waits_for_a_rank_that_copies_to_the_mirror(code, is_awaited):
     ranks[1].publish(1, {}, message(code))
     assert (ranks[0].wait(1, {}, [])[1] is Advice.WAIT) == is_awaited
     assert [ranks[rank].wait(1, {}, [])[1] for rank in (1, 0)] == [Advice.WAIT, Advice.SAVE]
+
+
+@pytest.mark.parametrize(("holds", "plan"), [
+    ((False, False), agreement.ADD), ((True, True), agreement.REPLACE), ((False, True), agreement.FLUSH)])
+@pytest.mark.parametrize("is_exact", [(True, True), (True, False), (False, True)])
+def test_a_deferred_round_is_given_up_only_by_all(holds, plan, is_exact):
+    ranks = MemoryStore(2).make_rounds()
+    ranks[0].open(0)
+    for number in 1, 0, 1:
+        board, advice = ranks[number].wait(1, {}, [], holds=holds[number])
+    assert (advice, board.plan) == (Advice.SAVE, plan)
+    for rank, succeeded in zip(ranks, is_exact, strict=True):
+        assert ranks[0].poll_captures(1).completed == 0
+        rank.note_captured(1, is_exact=succeeded)
+    assert ranks[0].poll_captures(1).phase == IDLE
+    ranks[0].open(1)  # before the other rank has looked
+    assert (ranks[1].poll_captures(1).completed == 1) == all(is_exact)

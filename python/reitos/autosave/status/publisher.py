@@ -138,7 +138,7 @@ class Publisher:
 
     # ---- sampling ----
 
-    def _sample_savepoint(self, cell: RunningCell) -> None:
+    def _sample_savepoint(self, cell: RunningCell, is_last: bool) -> None:
         record = self._record
         execution = cell.execution
         record["execution"] = execution.key
@@ -150,7 +150,7 @@ class Publisher:
         if saved_at != self._last_taken_at:
             self._last_taken_at = saved_at
             record.update(position=details.get("counters"), loss=details.get("loss"))
-        if not cell.saving:  # until then, the new savepoint may yet be dropped
+        if is_last or not cell.saving:  # a savepoint that is being taken may yet be dropped
             record["saved_at"] = saved_at
         if not cell.durability.is_in_memory():  # readers then go by the store
             record["durable_at"] = record.get("saved_at")
@@ -160,10 +160,10 @@ class Publisher:
         if position and not str(self._record.get("position")).startswith(f"{position} "):
             self._record["position"] = position
 
-    def _sample(self) -> None:
+    def _sample(self, is_last: bool = False) -> None:
         with self._guarded():
             if cell := self.cell:
-                self._sample_savepoint(cell)
+                self._sample_savepoint(cell, is_last)
             if line := self._read_output():
                 self._record["last_line"] = line
 
@@ -231,7 +231,7 @@ class Publisher:
         """Publishes the last status of this attempt. Later calls do nothing."""
         if not self.is_active:
             return
-        self._sample()
+        self._sample(is_last=True)
         if state == "finished":  # the last sample would pass for the place where it has ended
             self._record["position"] = None
         if state == "paused":
