@@ -46,6 +46,9 @@ def _handles_warnings_itself(filters: list[Any]) -> bool:
     """Returns whether the code inside a catch_warnings() gets its warnings as records or as exceptions."""
     if isinstance(vars(warnings)["_showwarnmsg_impl"], types.BuiltinMethodType):  # a list's append()
         return True
+    get_context = vars(warnings).get("_get_context")  # from Python 3.14
+    if get_context is not None and get_context().log is not None:
+        return True
     return bool(filters) and filters[0][0] == "error"
 
 
