@@ -24,7 +24,6 @@ from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.daemon.save_queue import Save
 from reitos.state.objects import open_files, temporary_folders
-from reitos.state.process import repeated_imports
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.wording.messages import message, to_record
 
@@ -289,7 +288,6 @@ class Execution:
             notices = self._files.rewind(written, reopened, self.going_back is not None, has_waited)
         if reopening:
             notices += temporary_folders.create_missing(reopening.temporary_folders)
-            repeated_imports.files_returned.emit(reopening.descriptors())
         if self.going_back:
             exact, _, inexact = savepoint_names(self.key)
             self.last_name = inexact if self.inexact else exact

@@ -35,9 +35,17 @@ def test_no_content_is_lost_through_kills_pauses_going_back_and_edits(runner, se
     histories.check(runner, seed)
 
 
-@pytest.mark.parametrize("seed", quick_and_extended(range(len(imports.IMPORTS)), [0, 1]))
+@pytest.mark.parametrize("seed", quick_and_extended(range(2 * len(imports.IMPORTS)), [0, 31]))
 def test_continuing_does_not_repeat_what_imports_do_to_files(runner, seed):
     session = generate(seed, imports.choose(seed))
+    result = runner.run(session)
+    assert result.outcome is Outcome.EQUAL, f"{session}\n{result.detail}"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(100, 116))
+def test_the_undo_follows_the_files_that_imports_leave_open(runner, seed):
+    session = generate(seed, imports.HOLDING)
     result = runner.run(session)
     assert result.outcome is Outcome.EQUAL, f"{session}\n{result.detail}"
 

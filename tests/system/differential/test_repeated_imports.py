@@ -18,6 +18,7 @@ from file_sessions.imports import HEAD, IMPORT, IMPORTS, PATH
 from file_sessions.operations import PRELUDE
 from file_sessions.sessions import ITERATIONS, indent, lines
 from long_cells import CUES, install_cues
+from rank_jobs import RankJob
 from variations import quick_and_extended
 from waiting import DEADLINE, wait_until
 

@@ -9,6 +9,7 @@ autosave_files = files(
   'format_1.py',
   'gaps.py',
   'holdings.py',
+  'import_writers.py',
   'kept_copies.py',
   'large_files.py',
   'later_files.py',

@@ -33,6 +33,7 @@ from reitos.autosave.files import (
     databases,
     events,
     file_clock,
+    import_writers,
     large_files,
     library_rows,
     named_files,
@@ -616,7 +617,8 @@ class WrittenFiles:
 
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
         log = UndoLog.create(folder, file_clock.barrier(), point)
-        opened = {os.path.realpath(path) for path in self._recent if self._is_followed(path)}
+        known = *self._recent, *import_writers.paths()
+        opened = {os.path.realpath(path) for path in known if self._is_followed(path)}
         connected = set(filter(self._is_followed, events.open_databases()))
         for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
             log.hold(path, writers.get(path, False))
@@ -664,12 +666,16 @@ class WrittenFiles:
                     notices += library_rows.describe(changes, self.data)
                 for file in reopened:
                     reopening.bind(file, self._root)
+                of_imports = import_writers.follow_undo(reopened)
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error
             self._closes.stop()  # it has counted the undo's own writes
             self._recent.update(dict.fromkeys(written["signatures"], self._folder))
             for writer in writers:
                 self._resume_writer(writer)
+            for path in of_imports:
+                self._record(Change(events.WRITE, path, events.ALL_BYTES))
+                self._closes.watch(path)
             if log is None:
                 self.start_log(written, {writer.content[0]: not writer.appends for writer in writers})
             if goes_back:

@@ -9,89 +9,20 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import fcntl
 import mmap
 import os
 import pathlib
-import re
 import sys
 import weakref
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
-from reitos.autosave.files import events
+from reitos.autosave.files import events, import_writers
 from reitos.autosave.imports.view import View
 from reitos.state.objects import sqlite_settings
-from reitos.state.process import repeated_imports
 
 MAP_FIXED = 0x10
 CONNECTION_ATTRIBUTES = "row_factory", "text_factory", "isolation_level"
-KEPT_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_SYNC
-
-
-class Writer(NamedTuple):
-    """A descriptor that writes at the end of a real file."""
-
-    fd: int
-    path: str
-    status: os.stat_result  # shows whether the number still stands for that file
-    files: list[weakref.ref[Any]]  # the objects that use it
-
-
-_writers: list[Writer] = []
-
-
-def _open_real(fd: int, path: str, reserved: set[int]) -> int:
-    """Returns a descriptor to put in the place of `fd`. It shares the position of a writer in `reserved`."""
-    flags = fcntl.fcntl(fd, fcntl.F_GETFL) & KEPT_FLAGS
-    for other, other_path in events.writable_descriptors() if flags == os.O_WRONLY else ():
-        if other in reserved and other_path == path:
-            return os.dup(other)
-    os.makedirs(os.path.dirname(path), exist_ok=True)
-    opened = os.open(path, flags | os.O_CREAT, 0o666)
-    os.lseek(opened, 0, os.SEEK_END)
-    return opened
-
-
-def _point_at(fd: int, path: str, reserved: set[int]) -> None:
-    """Keeps the descriptor's lock, unless another process has taken that meanwhile."""
-    lock = re.search(r"(FLOCK|POSIX) +\w+ +(READ|WRITE)", pathlib.Path(f"/proc/self/fdinfo/{fd}").read_text())
-    opened = _open_real(fd, path, reserved)
-    os.dup2(opened, fd, os.get_inheritable(fd))
-    os.close(opened)
-    if lock:
-        kind = fcntl.LOCK_SH if lock[2] == "READ" else fcntl.LOCK_EX
-        (fcntl.flock if lock[1] == "FLOCK" else fcntl.lockf)(fd, kind | fcntl.LOCK_NB)
-
-
-def _seek(fd: int, files: list[Any], position: int) -> None:
-    """Also moves the objects, because a buffered file remembers its position."""
-    for file in files:
-        if file.readable():
-            file.seek(0, os.SEEK_END)  # drops what it has read ahead
-        file.seek(position)
-    os.lseek(fd, position, os.SEEK_SET)
-
-
-def _follow_undo(restored: set[int]) -> None:
-    """Moves the writers to the end of their files, which an undo has shortened or replaced.
-
-    `restored` has the descriptors that the savepoint has opened.
-    """
-    for writer in _writers[:]:
-        _writers.remove(writer)
-        try:
-            if writer.fd in restored or not os.path.samestat(os.fstat(writer.fd), writer.status):
-                continue
-        except OSError:  # it has been closed
-            continue
-        files = [file for reference in writer.files if (file := reference()) and not file.closed]
-        _point_at(writer.fd, writer.path, restored)
-        _seek(writer.fd, files, os.lseek(writer.fd, 0, os.SEEK_CUR))
-        _writers.append(writer._replace(status=os.fstat(writer.fd)))
-
-
-repeated_imports.files_returned.subscribe(_follow_undo)
 
 
 class Descriptors:
@@ -163,13 +94,11 @@ class Descriptors:
         if files and files[0].readable():
             position = getattr(files[0], "buffer", files[0]).tell()
         is_at_end = is_writable and position >= os.fstat(fd).st_size
-        _point_at(fd, path, reserved if is_at_end else set())
         if is_at_end:
-            _seek(fd, files, os.lseek(fd, 0, os.SEEK_CUR))
-            _writers.append(Writer(fd, path, os.fstat(fd), list(map(weakref.ref, files))))
-            reserved.add(fd)  # a copy of it, as for standard output, must share its position again
+            import_writers.add(fd, path, files, reserved)
         else:
-            _seek(fd, files, position)
+            import_writers.point_at(fd, path, set())
+            import_writers.seek(fd, files, position)
 
     def connect(self, restored: set[int]) -> dict[str, str]:
         """Leads all that is open to the real files. Returns why that has failed, by path.

@@ -23,7 +23,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
-from reitos.autosave.files import events
+from reitos.autosave.files import events, import_writers
 from reitos.autosave.imports import is_users
 from reitos.autosave.imports.calls import Calls, Switch
 from reitos.autosave.imports.descriptors import Descriptors
@@ -162,7 +162,7 @@ class Session:
             self._leftovers.settle()
         except OSError as error:
             patching.notify(message("import-files-unsettled", why=error))
-        restored = open_files.reopening.descriptors() if open_files.reopening else set()
+        restored = import_writers.descriptors_of(open_files.reopening.files if open_files.reopening else ())
         for path, why in self._descriptors.connect(restored).items():
             patching.notify(message("import-file-disconnected", path=path, why=why))
 

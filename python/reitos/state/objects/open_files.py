@@ -46,10 +46,6 @@ class Reopening:
     files: list[Reopened] = field(default_factory=list)
     temporary_folders: set[str] = field(default_factory=set)  # missing ones, which the undo may bring back
 
-    def descriptors(self) -> set[int]:
-        """Returns those of the reopened files."""
-        return {each.file.fileno() for each in self.files if each.file and not each.file.closed}
-
 
 # Set by reitos.autosave, on the main thread.
 saved: dict[str, bool] | None = None  # during a savepoint: the writable files, and whether written in place

@@ -12,8 +12,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 
-from reitos.state.common.event import Event
-
 
 class _Restores(threading.local):
     """The restore that a thread is in."""
@@ -28,7 +26,6 @@ saved_sums: dict[str, int | None] = {}  # of the user's modules in the restored 
 _awaited: set[str] = set()  # the modules of that state that this process has not imported yet
 _folders: dict[str, str] = {}  # by module: the working directory at its first import
 _restored_folders: set[str] = set()  # the modules for which a saved state has given that
-files_returned: Event[[set[int]]] = Event()  # to a savepoint; with the descriptors that it has opened
 
 
 def note_saved(sums: dict[str, int | None], submodules: Iterable[str]) -> None:

@@ -102,6 +102,8 @@ with tempfile.TemporaryDirectory() as folder:
     assert subprocess.check_output(['cat', f'{folder}/x']) == b'x'
 del folder""", APPEND),
 }
+HOLDING = [f"import_{name}" for name in ("held", "held_twice", "held_unsaved", "descriptor", "database", "lazy",
+                                         "handler")]
 IMPORT = "import NAME_module as NAME\n"
 PATH = "import importlib, sys; sys.path.insert(0, os.getcwd()); importlib.invalidate_caches()\n"
 
