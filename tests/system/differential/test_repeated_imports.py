@@ -18,7 +18,7 @@ from file_sessions.imports import HEAD, IMPORT, IMPORTS, PATH
 from file_sessions.operations import PRELUDE
 from file_sessions.sessions import ITERATIONS, indent, lines
 from long_cells import CUES, install_cues
-from rank_jobs import RankJob
+from rank_jobs import HEADER, RankJob
 from variations import quick_and_extended
 from waiting import DEADLINE, wait_until
 
@@ -228,3 +228,31 @@ def put(step, held=prepare()):
     assert (cli.work / "out/map").read_text() == "abcd"
     assert not (cli.work / "out/out").exists()
     assert (cli.work / "out/large").stat().st_size == (300 << 20) + len("header")
+
+
+@pytest.mark.extended
+def test_ranks_continue():
+    with closing(RankJob()) as job:
+        (job.work / "project.py").write_text(HEAD + """\
+import torch
+OUT = 'out' + os.environ['RANK']
+os.makedirs(OUT, exist_ok=True)
+torch.save('none', f'{OUT}/best.pt')
+logging.basicConfig(filename=f'{OUT}/log', filemode='w', format='%(message)s', force=True)
+""")
+        job.write("", [[["rank", 1, "step", 5]]])
+        (job.work / "train.py").write_text("import project\n" + HEADER + """
+dist.init_process_group("gloo")
+for step in range(6):
+    project.logging.error(f"row {step}")
+    if step == 0:
+        torch.save("first", f"{project.OUT}/best.pt")
+    rank_cues.step(saves=step == 2)
+assert torch.load(f"{project.OUT}/best.pt") == "first"
+dist.destroy_process_group()
+""")
+        assert job.launch(job.torchrun(ranks=2)).returncode != 0
+        done = job.launch(job.torchrun(ranks=2))
+        assert done.returncode == 0 and "Continuing" in done.err
+        for rank in "01":
+            assert (job.work / f"out{rank}/log").read_text() == "".join(f"row {step}\n" for step in range(6))

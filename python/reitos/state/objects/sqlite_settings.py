@@ -34,7 +34,7 @@ def read(db: Any) -> list[Setting]:
     cursor = db.cursor()
     cursor.row_factory = None
     found = [(name, row[0]) for name, query in QUERIES.items() for row in cursor.execute(query).fetchall()]
-    limits = [db.getlimit(category) for category in range(LIMITS)]
+    limits = [db.getlimit(category) for category in range(LIMITS if sys.version_info >= (3, 11) else 0)]
     return [*found, ("limits", limits), ("autocommit", getattr(db, "autocommit", None))]
 
 
