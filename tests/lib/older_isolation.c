@@ -2,7 +2,7 @@
  *
  * Landlock reports the version REITOS_TEST_LANDLOCK, and rejects the rights that came later. Linux
  * keeps each version's behaviour for the programs that ask only for its rights. With the version 0,
- * there is no Landlock. REITOS_TEST_LACKS may name "namespaces" and "seccomp".
+ * there is no Landlock. REITOS_TEST_LACKS may name "namespaces", "mounts" and "seccomp".
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -20,6 +20,7 @@
 
 long syscall(long number, ...);
 int unshare(int flags);
+int mount(const char *from, const char *to, const char *type, unsigned long flags, void *data);
 
 static long fail(int error)
 {
@@ -79,6 +80,14 @@ int unshare(int flags)
     if (lacks("namespaces"))
         return (int)fail(EPERM);
     return (int)call_linux(SYS_unshare, (long[ARGUMENTS]){flags});
+}
+
+int mount(const char *from, const char *to, const char *type, unsigned long flags, void *data)
+{
+    if (lacks("mounts"))
+        return (int)fail(EPERM);
+    long a[ARGUMENTS] = {(long)from, (long)to, (long)type, (long)flags, (long)data};
+    return (int)call_linux(SYS_mount, a);
 }
 
 int prctl(int option, ...)

@@ -11,7 +11,7 @@ VERSIONS = range(NEWEST + 1)  # 0 stands for none
 
 
 def simulate(version: int, *lacking: str) -> dict[str, str]:
-    """Returns the variables for a system with this Landlock, and without "namespaces" or "seccomp" if given.
+    """Returns variables for a system with this Landlock, which may lack "namespaces", "mounts" or "seccomp".
 
     Skips the test if this machine cannot stand in for that system.
     """

@@ -2,10 +2,14 @@
 
 The process enters a user namespace with its own copy of the mounts, and makes the copies read-only. That needs
 no privileges, and no other process sees it. Many containers forbid such namespaces.
+
+Some systems, such as gVisor, refuse only a later step. Nobody can leave a namespace, and in a half-built one
+the process has no user. So a child process tries all steps first.
 """
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import errno
 import os
@@ -54,8 +58,7 @@ def _remount(path: bytes, flags: int) -> None:
             raise
 
 
-def apply(folder: str) -> bool:
-    """Leaves only `folder` writable, and returns whether that has worked. The process must have one thread."""
+def _make_read_only(folder: str) -> bool:
     try:
         _enter_namespace()
         mounts = _mounts()
@@ -65,3 +68,26 @@ def apply(folder: str) -> bool:
     except OSError:
         return False
     return not os.access(os.curdir, os.W_OK)
+
+
+def _works_in_child(folder: str) -> bool:
+    reader, writer = os.pipe()  # an exit status would be lost if SIGCHLD is ignored
+    with open(reader, "rb") as answer:
+        try:
+            pid = os.fork()
+            if not pid:
+                try:
+                    os.write(writer, bytes([_make_read_only(folder)]))
+                finally:
+                    os._exit(0)
+        finally:
+            os.close(writer)
+        has_worked = answer.read() == bytes([True])
+    with contextlib.suppress(ChildProcessError):
+        os.waitpid(pid, 0)
+    return has_worked
+
+
+def apply(folder: str) -> bool:
+    """Leaves only `folder` writable, and returns whether that has worked. The process must have one thread."""
+    return _works_in_child(folder) and _make_read_only(folder)

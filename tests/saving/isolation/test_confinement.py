@@ -49,7 +49,7 @@ def folder(tmp_path_factory):
 
 OUTSIDE = """
 assert enforced.landlock == int(os.environ["REITOS_TEST_LANDLOCK"])
-assert enforced.protects_files and enforced.blocks_connections and enforced.blocks_signals
+assert enforced.blocks_connections and enforced.blocks_signals
 assert enforced.confines_programs == (enforced.landlock > 0)
 
 def pack(family, address):
@@ -73,7 +73,9 @@ assert libc.syscall(425, 1, ctypes.create_string_buffer(120)) < 0  # io_uring_se
 
 assert libc.kill(other, 9) < 0 and fails(os.kill, other, 9) and subprocess.call(f"kill -9 {other}", shell=True)
 os.kill(other, 0)
-
+"""
+OUTSIDE_FILES = """
+assert enforced.protects_files
 assert libc.truncate(kept.encode(), ctypes.c_long(0)) < 0
 for flags in os.O_WRONLY, os.O_RDONLY | os.O_TRUNC:
     assert libc.open(kept.encode(), flags) < 0
@@ -83,8 +85,7 @@ assert fails(os.replace, "mine", kept) and fails(os.rename, kept, "taken")
 """
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_nothing_outside_is_reached(folder, version):
+def check_outside(folder: Path, system: dict[str, str], code: str) -> None:
     kept = folder / "kept"
     kept.write_text("kept")
     with contextlib.ExitStack() as cleanup:
@@ -99,10 +100,20 @@ def test_nothing_outside_is_reached(folder, version):
         other = cleanup.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
         targets = [(int(each.family), int(each.type), each.getsockname()) for each in servers]
         given = f"servers, other, kept = {targets!r}, {other.pid}, {str(kept)!r}"
-        run_confined(folder, simulate(version), given + OUTSIDE)
+        run_confined(folder, system, given + code)
         assert select.select(servers, [], [], 0)[0] == []
     assert other.returncode == 0
     assert kept.read_text() == "kept"
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_nothing_outside_is_reached(folder, version):
+    check_outside(folder, simulate(version), OUTSIDE + OUTSIDE_FILES)
+
+
+def test_filter_alone_blocks_connections_and_no_half_built_namespace_is_entered(folder):
+    unchanged = f"assert open('/proc/self/uid_map').read() == {Path('/proc/self/uid_map').read_text()!r}"
+    check_outside(folder, simulate(0, "mounts"), OUTSIDE + unchanged)
 
 
 OWN_WORK = """

@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.linux, pytest.mark.timeout(3600)]
 PYTEST = ["/usr/bin/env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", sys.executable, "-m", "pytest",
           "-p", "pytest_timeout", "-vx", "--color=no"]
 IN_GUEST = "tests/system/linux/in_guest.py"
+CONFINED = "tests/saving/isolation/test_confinement.py"
 SUITES = {
     "saving": [f"{IN_GUEST}::test_crash", f"{IN_GUEST}::test_loop_continues",
                f"{IN_GUEST}::test_large_save_in_the_background"],
@@ -25,6 +26,9 @@ SUITES = {
               "tests/saving/history/test_deferred_scripts.py::test_continues_at_the_deferred_savepoint[job]",
               "tests/kernels/shim/test_native_crashes.py"
               "::test_the_cell_and_the_notice_name_the_line_and_a_later_kill_does_not"],
+    "isolation": [f"{CONFINED}::test_filter_alone_blocks_connections_and_no_half_built_namespace_is_entered",
+                  f"{CONFINED}::test_own_files_and_forked_workers_work[0]"],
+    "read-only": [f"{CONFINED}::test_nothing_outside_is_reached[0]"],
     "memory-limit": ["tests/kernels/shim/test_oom.py::test_cause_is_told",
                      "tests/kernels/shim/test_oom.py::test_saves_cause_no_kill[550-0]"],
 }
@@ -48,12 +52,13 @@ def test_saving_on_linux_5_10(check):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("suite", ["tutorial", "mirror", "tools", "stops", "memory-limit"])
+@pytest.mark.parametrize("suite", ["tutorial", "mirror", "tools", "stops", "isolation", "read-only",
+                                   "memory-limit"])
 def test_linux_5_10(check, suite):
     check(run_on_linux_5_10, suite)
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("suite", ["saving", "mirror", "tools", "stops"])
+@pytest.mark.parametrize("suite", ["saving", "mirror", "tools", "stops", "isolation"])
 def test_gvisor(check, suite):
     check(run_on_gvisor, suite)
