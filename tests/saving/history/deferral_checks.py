@@ -127,8 +127,11 @@ def check_nothing_is_written_until_the_hold_ends() -> None:
     save()
     assert_stored(durable)
     assert sender.is_parked() and not sender.is_busy()
+    assert keeper.saver.streaming.hold_staging(4 << 20)
+    wait_for(lambda: sender.staging_area().other_resident >= 4 << 20)  # ready for the next successor
     _state.hold_staging(0, 0)  # as when the process has grown
     wait_for(lambda: os.fstat(sender.staging_area().fd).st_blocks == 0)
+    wait_for(lambda: sender.staging_area().other_resident == 0)
     assert_stored(describe(namespace))
     assert queue.deferred is None and not queue.waiting and not queue.failures
 
