@@ -41,6 +41,7 @@ extension_files = files(
   '../reitos_state/effects.c', '../reitos_state/enc.c', '../reitos_state/enc_array.c',
   '../reitos_state/enc_ids.c', '../reitos_state/enc_image.c', '../reitos_state/enc_info.c',
   '../reitos_state/enc_obj.c', '../reitos_state/late.c', '../reitos_state/mapping.c',
+  '../reitos_state/restart.c',
   '../reitos_state/faults.c', '../reitos_state/frames.c', '../reitos_state/termination.c',
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
   '../reitos_state/identity.c', '../reitos_state/instance_dict.c', '../reitos_state/time_budget.c',

@@ -26,6 +26,7 @@
 #include "output_tail.h"
 #include "references.h"
 #include "remap.h"
+#include "restart.h"
 #include "sender.h"
 #include "span.h"
 #include "termination.h"
@@ -705,6 +706,10 @@ static PyMethodDef methods[] = {
      "watch_compilations(function): see effects.h"},
     {"signal_thread_faults", state_signal_thread_faults, METH_VARARGS,
      "signal_thread_faults(number): see faults.h"},
+    {"prepare_restart", state_prepare_restart, METH_VARARGS,
+     "prepare_restart(arguments, environment, folder, descriptors): see restart.h"},
+    {"cancel_restart", state_cancel_restart, METH_NOARGS, "cancel_restart(): see restart.h"},
+    {"restart", state_restart, METH_NOARGS, "restart(): see restart.h"},
     {"catch_termination", state_catch_termination, METH_VARARGS,
      "catch_termination(fd, seconds): see termination.h"},
     {"outlast_termination", state_outlast_termination, METH_VARARGS,

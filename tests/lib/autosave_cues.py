@@ -110,3 +110,8 @@ def is_stale(and_superseded=True):
     from reitos.autosave.checks import unsaved_time  # earlier releases import this file too
     marks = unsaved_time.read_marks(service._active.execution.unsaved._log)
     return (unsaved_time.SUPERSEDED if and_superseded else unsaved_time.STALE) in marks
+
+
+def is_behind():
+    """Returns whether the run has marked its last savepoint as behind its state files."""
+    return service._active.execution.unsaved.is_behind

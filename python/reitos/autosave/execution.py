@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from reitos.autosave import loss, progress
 from reitos.autosave.call_stack import Level
-from reitos.autosave.checks import evidence, unsaved_time
+from reitos.autosave.checks import evidence, state_files, unsaved_time
 from reitos.autosave.checks.outputs import Outputs
 from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
@@ -149,6 +149,7 @@ class Execution:
         self.timeline = Timeline()
         self.work = WorkClock()
         self.unsaved = unsaved_time.UnsavedTime(files.unobserved)
+        self.state_files = state_files.StateFiles(lambda: self.unsaved.log)
         self._outputs = Outputs()
         self.gather: evidence.Gather = evidence.alone
         self.point: Point | None = None  # of the savepoint that is being taken
@@ -276,6 +277,7 @@ class Execution:
         if log is not None:
             with self._files.unobserved():
                 unsaved_time.remove_marks(log)
+                state_files.remove_list(log)
 
     def rewind_files(self, written: Written | None, has_waited: bool = False) -> list[str]:
         """Takes the result of capture_files(), which older savepoints lack. Returns notices.

@@ -88,11 +88,26 @@ def _waits_for_saving_children(cell: RunningCell) -> bool:
     return frame is not None and call_stack.find_wait_for_children(frame) == call_stack.FOR_SAVING_RANKS
 
 
+def note_state_file(cell: RunningCell | None, path: str, cause: str) -> None:
+    """Records that a cell is about to write one of its state files. For any thread."""
+    if cell is None or not cell.execution.state_files.is_unlisted(path):
+        return
+    try:
+        with cell.files.unobserved():
+            cell.execution.state_files.add(path, cause)
+    except OSError:
+        cell.notices.log_error("cannot list a state file")
+
+
 def poll_unsaved_time(cell: RunningCell) -> None:
     """Measures how long the cell has lacked a savepoint. For the timer's thread."""
     execution = cell.execution
     if cell.saving:
         return
+    if execution.state_files.has_news:  # a savepoint then either follows that file, or turns out to be blocked
+        execution.state_files.has_news = False
+        cell.schedule.skips_interval = True
+        cell.poll()
     obstacle = execution.obstacle
     is_blocked = obstacle is not None and code_of(obstacle) not in PASSING_CODES
     is_due = execution.work.is_counted and cell.schedule.is_own_time()  # a job's first rank keeps its time

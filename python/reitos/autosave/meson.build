@@ -14,6 +14,7 @@ autosave_files = files(
   'episodes.py',
   'execution.py',
   'file_guard.py',
+  'load_failures.py',
   'interrupt_reach.py',
   'interrupt_scope.py',
   'interruption.py',

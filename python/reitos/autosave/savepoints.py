@@ -225,6 +225,15 @@ def find_all(ask: Ask, finished: set[str]) -> list[Autosave]:
     return found
 
 
+def find_previous(ask: Ask, key: str) -> Autosave | None:
+    """Returns the older of an execution's two resumable savepoints as if it were the last, or None."""
+    names = current_names(ask)
+    own = sorted(names.keys() & savepoint_names(key)[:2], key=names.__getitem__)
+    if len(own) < 2:
+        return None
+    return replace(Autosave.read(ask, names[own[0]]), name=own[0], is_earlier=False, previous=None, point=None)
+
+
 def find_chosen(ask: Ask, latest: Autosave | None) -> Autosave | None:
     """The savepoint that was continued or opened after `latest`, if any. Its parent is then the marker."""
     pending = markers.find_pending(ask("log", limit=ANCESTORS_MAX)[0], latest.version if latest else 0)

@@ -64,6 +64,7 @@ class Schedule:
         self.interrupting = False  # likewise, and the cell is interrupted there; see interruption.py
         self.preempting = False  # likewise, and the process may end there; see preemption.py
         self.early = False  # a resumable save is due before its time
+        self.skips_interval = False  # the next resumable save is due as soon as the budget allows it
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
         self._postponed_until = -math.inf
@@ -138,7 +139,9 @@ class Schedule:
         if self.is_forced() or self.is_due_before_limit():
             return True
         now = self._clock()
-        if now - self._last_resumable < self.interval or now < self._postponed_until:
+        if now < self._postponed_until:
+            return False
+        if now - self._last_resumable < self.interval and not self.skips_interval:
             return False
         return self._has_retry or self._is_affordable(now, RESUMABLE_SHARE)
 
@@ -206,3 +209,4 @@ class Schedule:
         self._has_retry = False
         if resumable:
             self._last_resumable, self._has_retried = now, False
+            self.skips_interval = False

@@ -15,7 +15,15 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from reitos import _state
-from reitos.autosave import NotResumable, before_pause, command, file_guard, interrupt_reach, interruption
+from reitos.autosave import (
+    NotResumable,
+    before_pause,
+    command,
+    file_guard,
+    interrupt_reach,
+    interruption,
+    load_failures,
+)
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
@@ -57,6 +65,7 @@ from reitos.wording import losses, messages
 from reitos.wording.messages import message, render
 
 POLLS_PER_INTERVAL = 20
+NOTICE_S = 10
 BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
 SHOWN_PLAN = "reitos_shown_plan"  # likewise: the ID of the only plan that `--apply` accepts
 CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose edits may be unsaved
@@ -138,7 +147,9 @@ class Autosaver:
         queue.outcome.subscribe(AutosaveRecord.on_outcome)
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
-        Recorder(self._file_recorder.activity, files.data).install()
+        recorder = Recorder(self._file_recorder.activity, files.data)
+        recorder.install()
+        recorder.lookups.written.subscribe(lambda path, cause: file_guard.note_state_file(_active, path, cause))
         cells.watch.data = os.path.join(files.data, "")
         self.savepoints = Savepoints(link, cells, saver, files)
         self.info: CellInfo | None = None  # of the running cell
@@ -239,6 +250,7 @@ class Autosaver:
         if armed:
             with interruptible():
                 self._load(armed, _active)
+            self._report_load_to_runner()
         if self.observer:
             self.observer.on_cell_start(_active)
         self.cell_started.emit(_active)
@@ -404,6 +416,16 @@ class Autosaver:
             return False
         self._notices.show(newer.describe_plain_start(autosave.time), loud=True)
         return True
+
+    def _report_load_to_runner(self) -> None:
+        """Lets `reitos run` start a notebook's cell again if its savepoint has not loaded, and only then."""
+        metadata = self._request_part("metadata")
+        if BATCH not in metadata or read_preemption_ticket(metadata):
+            return
+        if self.failure is None:
+            self._host.await_output(NOTICE_S)  # a crash before its notice counts as one of the load
+        elif why := load_failures.find_cause(self.failure):
+            self.failure = message("cell-savepoint-not-loaded", why=why)
 
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
         if read_preemption_ticket(metadata):

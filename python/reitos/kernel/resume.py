@@ -4,9 +4,12 @@ import contextlib
 import os
 import sys
 
+from reitos.autosave.checks import unsaved_time
 from reitos.autosave.command import Command
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import Refusal
 from reitos.wording import losses
 from reitos.wording.messages import BATCH, coded
 
@@ -34,6 +37,16 @@ def resume(version, autosave=0, earlier_cells=()):
     if autosave:
         keeper.changes.forget()  # this state is about to be replaced, and must not become a version
     keeper.cells.count = keeper.shell.execution_count
+
+
+def pass_over(autosave: int) -> None:
+    """Keeps a savepoint that has not loaded from displacing what its cell writes when it starts again."""
+    keeper = kernel.keeper
+    try:
+        if log := keeper.files.find_log(Autosave.read(keeper.ask, autosave).undo_log):
+            unsaved_time.mark_superseded(log)
+    except (Refusal, Closed, OSError):
+        keeper.notices.log_error("cannot mark a savepoint as stale")
 
 
 def preview(version, autosave, earlier_cells, source):

@@ -10,7 +10,7 @@ from types import CodeType
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
-from reitos.script import Refused, dry_run, in_cell, preload, report
+from reitos.script import Refused, dry_run, fallback, in_cell, preload, report
 from reitos.script.back import of_job
 from reitos.script.children import runs
 from reitos.script.job import Attempt
@@ -21,6 +21,7 @@ from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.script.step import Step
 from reitos.script.stepping import seat as seats
+from reitos.script.stepping.origin import Origin
 from reitos.wording import messages
 from reitos.wording.messages import message, reason_of, render
 
@@ -107,7 +108,9 @@ def _exit_unfinished(run: Run | None, status: int) -> NoReturn:
 
 
 def main() -> None:
+    failures = fallback.take_failures()
     seat = seats.take()
+    origin = seat.origin if seat else Origin()
     callers.take_launch()
     handover = seat.handover if seat else None
     started = seat.started if seat else time.monotonic()
@@ -152,6 +155,8 @@ def main() -> None:
         if step:
             of_job.require_fitting(step, script.path)
         run.choice.request(from_version, step)
+        run.fallback.origin = origin
+        run.fallback.failures = failures
         watch = None
         with contextlib.suppress(FileNotFoundError):  # the command has ended, and left it in the background
             watch = StepWatch(step, script, run) if step else None

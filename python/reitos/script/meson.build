@@ -4,7 +4,7 @@ script_files += files('entry.py', 'invocation.py', 'job.py', 'job_end.py', 'noti
 script_files += files('command_line.py', 'in_cell.py', 'installed_commands.py', 'other_machine.py')
 script_files += files('dry_job.py', 'dry_run.py', 'ending.py', 'finalizers.py', 'mirror_wait.py', 'time_limit.py', 'undo_folder.py')
 script_files += files('store_process.py')
-script_files += files('child_programs.py', 'shell_command.py', 'status.py')
+script_files += files('child_programs.py', 'fallback.py', 'shell_command.py', 'status.py')
 script_files += files('run_identity.py', 'step_command.py', 'step_identity.py')
 foreach f : script_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

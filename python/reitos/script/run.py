@@ -8,6 +8,7 @@ that cannot be taken is reported, and never disturbs the script.
 
 from __future__ import annotations
 
+import ast
 import atexit
 import contextlib
 import io
@@ -21,7 +22,8 @@ import types
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NoReturn
 
-from reitos.autosave import NotResumable, savepoints
+from reitos.autosave import NotResumable, load_failures, savepoints
+from reitos.autosave.checks import evidence
 from reitos.autosave.execution import key_of
 from reitos.autosave.files import events
 from reitos.autosave.files.activity import FileActivity
@@ -44,6 +46,7 @@ from reitos.script import (
 from reitos.script.back.choice import SavepointChoice, describe_run
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
+from reitos.script.fallback import Fallback
 from reitos.script.host import ScriptHost
 from reitos.script.job import Rank
 from reitos.script.ranks import launch
@@ -56,11 +59,12 @@ from reitos.script.time_limit import TimeLimit
 from reitos.state.common import continue_options, mark, names, native_crashes
 from reitos.state.common.event import Event
 from reitos.state.common.notices import Notice
+from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, environment, modules, secret_values
 from reitos.wording import losses
-from reitos.wording.messages import message
+from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
@@ -119,6 +123,7 @@ class Run:
         self._store = StoreProcess(keeper, file.path, control, store_options)
         self._ending = Ending(keeper, file, self._store)
         self.choice = SavepointChoice(keeper, file, script)
+        self.fallback = Fallback(keeper, file)
         self._time_limit = TimeLimit(keeper)
         self.status = ScriptStatus(self, keeper, file)
         keeper.stop_terms.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
@@ -207,17 +212,51 @@ class Run:
             undo_folder.choose(keeper, file, bool(self.choice.version))
         if not self._ranks and (version := self.choice.resolve()):
             return self.choice.take_alone(version)
-        if not self._ranks and file.earlier and self._has_saved_with_own_ranks():
-            return self._find_with_own_ranks()
+        if file.kept and not self.choice.version and self._is_kept_wanted():
+            file.try_kept()
         if self._ranks:
             if chosen := self._ranks.find_savepoint(file, self.choice):
                 file.require_same(self._script)
             return chosen
         if file.earlier is None:
             return None
+        self.fallback.agree([self.fallback.describe()])
+        if self.fallback.failures.count:
+            return self._find_previous()
+        if self._has_saved_with_own_ranks():
+            return self._find_with_own_ranks()
+        return self._find_alone()
+
+    def _is_kept_wanted(self) -> bool:
+        """Returns whether the user has chosen the kept run, or the run in its place has no savepoint."""
+        if continue_options.KEPT in continue_options.chosen():
+            return True
+        if self._file.record["saved_on"] or self._file.record.get("has_launched") or self._file.reserve:
+            return False
+        if self.fallback.is_exhausted:  # its store may be unreadable
+            return True
+        return self._file.key not in map(key_of, savepoint_names(self._keeper))
+
+    def _find_previous(self) -> Autosave | None:
+        """Returns the savepoint before the one that has not loaded, if the script is to try that."""
+        keeper = self._keeper
+        found = None
+        if not self.fallback.is_exhausted and not self._has_saved_with_own_ranks():
+            found = savepoints.find_previous(keeper.ask, self._file.key)
+        if found is None:
+            self.fallback.start_plainly()
+            return None
+        self._file.require_same(self._script)
+        return found if self.fallback.admits(found, evidence.alone) else None
+
+    def _find_alone(self) -> Autosave | None:
+        keeper, file = self._keeper, self._file
+        assert file.earlier
         found = self._read_savepoint(file.key)
         if found and not found.obstacle:
             file.require_same(self._script)
+            if not self.fallback.admits(found, evidence.alone):
+                return None
             if stale_savepoint.starts_with_reserve(found, keeper.files, file, self._script):
                 return None
             if stale_savepoint.starts_plainly(found, keeper.files):
@@ -230,6 +269,9 @@ class Run:
             if stale_savepoint.starts_with_reserve(reserve, keeper.files, file, self._script):
                 return None
         if host := file.earlier["saved_on"]:
+            if self.fallback.is_allowed:
+                self.fallback.start_plainly(message("savepoint-not-here", host=host))
+                return None
             raise Refused(message("savepoint-on-other-host", host=host, start_over=file.start_over))
         if file.earlier.get("has_launched"):  # its ranks have the savepoints
             return None
@@ -266,7 +308,7 @@ class Run:
     def _become_rank(self, job: launch.Job) -> RankProcess:
         from reitos.script.ranks.rank import RankProcess
         program = self.rank.step if self.rank else self._file.path
-        self._ranks = RankProcess(job, program, self._keeper)
+        self._ranks = RankProcess(job, program, self._keeper, self.fallback)
         self.ended.subscribe(self._ranks.on_ended)
         self._ending.spans_hosts = job.spans_hosts
         return self._ranks
@@ -302,23 +344,24 @@ class Run:
         self._ending.await_store()
         os._exit(0)  # the exit handlers that the savepoint has restored are part of the program
 
-    def prepare(self) -> types.CodeType:
-        """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
-        keeper = self._keeper
-        script = self._script
-        if started := launch.find(self.returns):
-            self._become_rank(started)
-        if started and started.start_over:
-            self._file.pattern = started.start_over
-        elif self.rank:
-            self._file.pattern = f"{os.path.relpath(self.rank.step)}.rank*.resume"
+    def _choose_savepoint(self) -> Autosave | None:
+        """Returns the savepoint to load, if any. Raises Refused."""
         try:
             found = self._find_savepoint()
             self.choice.keep_progress(found)
             run_identity.note_earlier(self._file, bool(found))
+            return found
         except (Refusal, Closed) as error:
+            if self._file.earlier and not self.fallback.is_exhausted and load_failures.is_lasting(error):
+                self.fallback.watch(None)
+                self.fallback.fail(reason_of(error))
             raise Refused(message("savepoints-unreadable", why=error,
                                   start_over=self._file.advise(error))) from error
+
+    def _load(self, found: Autosave | None) -> ast.Module:
+        """Continues at the savepoint, or starts a new run. Returns the tree of what is left. Raises Refused."""
+        keeper = self._keeper
+        script = self._script
         if self.returns and not found:
             raise Refused(message("return-without-savepoint"))
         if found and continue_options.AS_SAVED in continue_options.chosen():
@@ -327,13 +370,44 @@ class Run:
         if dry_run.is_requested():
             self._show_plan(found)
         keeper.check_store()
-        if not found:
+        if found:
+            self.fallback.watch(None)
+            self.fallback.count_load()
+        else:
+            self.fallback.finish()
             self._file.begin(script)
         with self.status.starting():
-            keeper.begin_script(script.text, found)
+            try:
+                keeper.begin_script(script.text, found)
+            except SystemExit as error:  # of a module, or of an object that is rebuilt
+                self.fallback.fail(message("load-raised", error=text_of(error)))
+                raise
             tree = self._host.parse(script.text, script.path)
             if failure := keeper.continue_error:
+                if why := load_failures.find_cause(failure):
+                    self.fallback.fail(why)
                 raise Refused(self._describe_failure(failure))
+        return tree
+
+    def prepare(self) -> types.CodeType:
+        """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
+        keeper = self._keeper
+        script = self._script
+        is_demanded = self.choice.version or continue_options.KEPT in continue_options.chosen()
+        self.fallback.is_allowed = not (is_demanded or self.returns or dry_run.is_requested())
+        if started := launch.find(self.returns, self.fallback.failures.count):
+            self._become_rank(started)
+        self.fallback.read_record()
+        if started and started.start_over:
+            self._file.pattern = started.start_over
+        elif self.rank:
+            self._file.pattern = f"{os.path.relpath(self.rank.step)}.rank*.resume"
+        try:
+            found = self._choose_savepoint()
+            tree = self._load(found)
+        finally:
+            self.fallback.finish()
+        self.fallback.forget()
         if cell := keeper.running_cell:
             cell.execution.key = self._file.key
             cell.execution.describe_run = lambda: describe_run(self._file)
@@ -349,6 +423,7 @@ class Run:
             cell.saved.subscribe(self._on_savepoint)
         if found:
             self.choice.commit()
+            self._file.confirm_kept()
             self._file.note_savepoint()
             self.has_continued = True
         if self._has_own_ranks:
@@ -445,6 +520,7 @@ class Run:
             return
         execution = keeper.execution
         has_savepoint = bool(execution and execution.last_name) or bool(self._file.reserve)
+        has_savepoint |= bool(self._file.kept)
         is_finished = self._has_succeeded and not (has_savepoint and self._signals.may_have_stopped_early())
         has_succeeded = is_finished
         if is_finished and self._result:

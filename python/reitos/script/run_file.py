@@ -17,11 +17,10 @@ from typing import Any
 from reitos.resources import job_values
 from reitos.script import Refused, job
 from reitos.script.source import Script
-from reitos.wording.messages import has_code, message, reason_of
+from reitos.wording.messages import message
 
 BYTES_MAX = 16 << 20
 LOCK_UNTIL_EXIT = 2  # a byte of the file; see script_store.c
-TIMEOUT_CODES = {"rank-absent", "rank-load-timeout", "rank-store-timeout", "launcher-unreachable"}
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 FIELDS = {"reitos_run": str, "script": str, "sha256": str, "arguments": list, "folder": str, "saved_on": str}
 
@@ -75,6 +74,8 @@ class RunFile:
             raise Refused(message("not-a-run-file", path=name))
         self._record = dict(self.earlier or {})
         self._next_reserve = ""
+        self._kept: dict[str, Any] | None = self._record.get("kept")  # for the run that begin() starts
+        self._replacement: dict[str, Any] | None = None  # the file's record, after try_kept()
         self.is_tentative = False  # it is still empty, and stands for a finished run that is about to go back
 
     @property
@@ -98,6 +99,46 @@ class RunFile:
         assert self.reserve
         self._record["reitos_run"] = self.reserve
 
+    @property
+    def kept(self) -> dict[str, Any] | None:
+        """The record of the run whose savepoint did not load, if this one has started in its place."""
+        return self._record.get("kept")
+
+    def keep_run(self) -> None:
+        """Makes the present run the kept one of the run that begin() starts."""
+        if self.earlier:
+            passing = "kept", "load_failure", "unfinished_loads"
+            self._kept = {name: value for name, value in self._record.items() if name not in passing}
+
+    def try_kept(self) -> None:
+        """Makes the kept run the current one. The file names it only with confirm_kept()."""
+        assert self.kept
+        self._replacement = self._record
+        self._record = dict(self.kept)
+        self.earlier = self.record
+
+    @property
+    def replaced_ns(self) -> int | None:
+        """After try_kept(), when another run first started in the place of the current one. Otherwise None."""
+        if self._replacement is None:
+            return None
+        return int(self._record.get("replaced_ns", 0))
+
+    def confirm_kept(self) -> None:
+        """Stores the result of try_kept(), if any, or else forgets an earlier failure. Raises OSError."""
+        if self._replacement is None and "load_failure" not in self._record:
+            return
+        self._replacement = None
+        self._record.pop("replaced_ns", None)
+        self._record.pop("load_failure", None)
+        self._write()
+
+    def note_load(self, **fields: object) -> None:
+        """Stores fields about an attempt to load, without confirming try_kept(). Raises OSError."""
+        record = self._replacement or self._record
+        record.update(fields)
+        self._write()
+
     def has_same_command(self, script: Script) -> bool:
         """Returns whether the unfinished run had this script's arguments and working folder."""
         return bool(self._record["arguments"] == script.arguments and self._record["folder"] == os.getcwd())
@@ -110,15 +151,8 @@ class RunFile:
 
     def advise(self, failure: Exception | str) -> str:
         """Returns what to do about an error or its message. A time-out is no reason to give up saved work."""
-        # This file is imported before the extension that these need has been built.
-        from reitos.state.common import mark
-        from reitos.state.daemon.channel import Closed
-        from reitos.state.daemon.link import NO_ANSWER
-        if isinstance(failure, Closed) or mark.given_up:
-            return message("try-run-again")
-        if isinstance(failure, Exception):
-            failure = reason_of(failure)
-        if has_code(failure, TIMEOUT_CODES) or NO_ANSWER in str(failure):
+        from reitos.autosave import load_failures  # it needs the extension, which may not have been built yet
+        if load_failures.may_pass(failure):
             return message("try-run-again")
         return self.start_over
 
@@ -137,6 +171,9 @@ class RunFile:
                         "job": job_values.present(), "started_ns": time.time_ns()}
         if self._next_reserve:
             self._record["reserve"] = self._next_reserve
+        if self._kept:
+            self._record["kept"] = {"replaced_ns": self._record["started_ns"], **self._kept}
+        self._replacement = None
         self._write()
 
     @property
@@ -175,7 +212,8 @@ class RunFile:
 
     def _write(self) -> None:
         """Padded, so that one write replaces all of the old record."""
-        data = json.dumps(self._record).encode().ljust(os.fstat(self._fd).st_size - 1) + b"\n"
+        record = self._replacement or self._record
+        data = json.dumps(record).encode().ljust(os.fstat(self._fd).st_size - 1) + b"\n"
         if os.pwrite(self._fd, data, 0) != len(data):
             raise OSError(f"{self.name} could not be written completely")
         os.fsync(self._fd)

@@ -60,5 +60,5 @@ def returns_to_reserve(reserve: Autosave, files: WrittenFiles, file: RunFile, sc
 
 def warn_at_exit(execution: Execution) -> None:
     """Qualifies the notice that the same command continues, while the user can still choose."""
-    if execution.unsaved.is_stale:
+    if execution.unsaved.is_stale or (execution.unsaved.is_behind and execution.state_files.has_any):
         report(message("savepoint-outlived"))

@@ -48,6 +48,8 @@ struct nbrun {
     bool is_paused;  /* the cell has stopped at a savepoint, on request */
     char *refusal;   /* why the edited cell has not continued, or NULL */
     bool lost_place; /* the refusal is that the edit has removed the saved place */
+    bool is_loading; /* the cell is to continue, and has not yet shown that it does */
+    bool has_failed_to_load;
     bool has_plan;   /* the refusal is a plan, about which the user must decide */
     enum step step;  /* of the request */
     int result_code; /* see nbresult_exit_code() */
@@ -317,6 +319,7 @@ static void start_cell(struct nbrun *r)
     free(r->headline);
     r->headline = nb_source(c->cell);
     c->fold = nb_cell_new();
+    r->is_loading = r->conf.partial_outputs && r->at == r->conf.skip;
     r->dirty = 1;
     r->started_us = sys.mono_us();
     if (r->conf.timeout_s > 0)
@@ -513,6 +516,18 @@ static void end_refused(struct nbrun *r, struct run_cell *c)
     r->ending = r->has_plan ? err_exit(ERR_INVALID) : 1;
 }
 
+/* Makes a refusal of a crash in the savepoint's own code. A kill may have any other reason. */
+static void take_crash_of_load(struct nbrun *r, const struct run_cell *c)
+{
+    const json_t *error = error_output(c->fold);
+    if (strcmp(json_get_str(error, "ename", ""), "KernelDied") != 0 ||
+        strstr(json_get_str(error, "evalue", ""), "SIGKILL"))
+        return;
+    progress_error(&r->progress, r->at + 1, error);
+    r->refusal = xasprintf(MSG_CELL_SAVEPOINT_NOT_LOADED_TEXT, MSG_LOAD_CRASHED_TEXT);
+    r->has_failed_to_load = true;
+}
+
 /* Reply and idle have both arrived. */
 static void cell_ended(struct nbrun *r)
 {
@@ -520,6 +535,8 @@ static void cell_ended(struct nbrun *r)
     struct err e = {0};
     r->deadline = loop_timer_stop(r->deadline);
     progress_cell(&r->progress, r->at + 1, sys.mono_us() - r->started_us, r->headline, 1);
+    if (r->is_loading && r->failed && !r->ending && !r->refusal)
+        take_crash_of_load(r, c);
     int exited = r->failed && !r->ending && is_clean_exit(r, c);
     if (exited)
         skip_remaining_cells(r);
@@ -657,7 +674,9 @@ static void take_refusal(struct nbrun *r, const struct jmsg *reply, const char *
     const char *code = refusal ? json_get_str(refusal, "code", "") : code_of_released_refusal(text);
     r->lost_place = strcmp(code, MSG_EDIT_RESTARTS_CELL) == 0;
     r->has_plan = json_is_object(json_object_get(metadata, "reitos_plan"));
-    if (r->lost_place || r->has_plan || strcmp(code, MSG_EDIT_REFUSED) == 0)
+    r->has_failed_to_load = strcmp(code, MSG_CELL_SAVEPOINT_NOT_LOADED) == 0;
+    if (r->lost_place || r->has_plan || r->has_failed_to_load ||
+        strcmp(code, MSG_EDIT_REFUSED) == 0)
         r->refusal = xstrdup(text);
 }
 
@@ -721,6 +740,8 @@ static void show_plan(struct jmsg *m)
 static void take_iopub(struct nbrun *r, struct jmsg *m)
 {
     struct nb_cell *fold = r->at < r->ncells ? r->cells[r->at].fold : NULL;
+    if (jmsg_is(m, "display_data")) /* the notice that it continues precedes all of its code */
+        r->is_loading = false;
     if (jmsg_is(m, "update_display_data"))
         update_displays(r, m);
     int changed = nb_widgets_feed(r->widgets, m);
@@ -794,6 +815,11 @@ bool nbrun_suspend(struct nbrun *r, int code)
 bool nbrun_has_lost_place(const struct nbrun *r)
 {
     return r->lost_place;
+}
+
+bool nbrun_has_failed_to_load(const struct nbrun *r)
+{
+    return r->has_failed_to_load;
 }
 
 void nbrun_lost(struct nbrun *r, const struct err *why)

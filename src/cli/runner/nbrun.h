@@ -60,6 +60,8 @@ void nbrun_stop(struct nbrun *r, int code);
 bool nbrun_suspend(struct nbrun *r, int code);
 /* Whether the run has ended because its edited cell no longer has the place of its savepoint. */
 bool nbrun_has_lost_place(const struct nbrun *r);
+/* Whether it has ended because loading the first cell's savepoint has failed or crashed. */
+bool nbrun_has_failed_to_load(const struct nbrun *r);
 /* The kernel is lost. */
 void nbrun_lost(struct nbrun *r, const struct err *why);
 

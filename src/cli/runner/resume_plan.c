@@ -26,6 +26,7 @@ struct resume_rules resume_rules_parse(const char *words)
     bool is_as_saved = has_word(words, "as-saved");
     return (struct resume_rules){.accepts_any_edit = is_as_saved || has_word(words, "apply"),
                                  .is_as_saved = is_as_saved,
+                                 .demands_savepoint = has_word(words, "kept"),
                                  .accepts_changed_code = has_word(words, "changed-code"),
                                  .starts_edited_again = has_word(words, "start-again")};
 }
@@ -147,6 +148,8 @@ static void find_place(struct resume_plan *plan, const json_t *notebook, const j
     plan->version = nbresume_version(notebook, history, same, rules.allow_errors, &plan->done);
     const json_t *own = json_object_get(json_object_get(old, "metadata"), "reitos");
     bool is_unfinished = json_get_int(own, "done", -1) == (int64_t)plan->done;
+    if (rules.skips_savepoint)
+        return;
     plan->autosave = nbresume_autosave(notebook, history, plan->done, plan->version,
                                        is_unfinished && !rules.starts_edited_again);
 }

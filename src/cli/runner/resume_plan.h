@@ -20,6 +20,8 @@ struct resume_rules {
     bool accepts_any_edit;    /* of an earlier cell, about which the kernel's plan then decides */
     bool is_as_saved;         /* the caller is to use resume_plan_drop_edits() */
     bool starts_edited_again; /* no edit reaches a savepoint */
+    bool demands_savepoint;   /* the caller is to stop if it does not load */
+    bool skips_savepoint;     /* it has not loaded */
 };
 
 struct resume_plan {

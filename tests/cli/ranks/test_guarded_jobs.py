@@ -3,6 +3,7 @@
 import shutil
 from pathlib import Path
 
+import fragile
 import long_cells
 import pytest
 
@@ -21,6 +22,19 @@ for step in range(6):
     dist.barrier()
     rank_cues.step(saves=step == 1)
     assert step < 4 or "FIXED" in os.environ
+dist.destroy_process_group()
+'''
+FRAGILE = START + '''
+import fragile, pathlib
+state, thing = pathlib.Path(f"state{rank}"), fragile.Fragile()
+for step in range(int(state.read_text()) if state.exists() else 0, 6):
+    os.write(1, b"%d\\n" % step)
+    thing.step = step
+    state.write_text(str(step + 1))
+    dist.barrier()
+    rank_cues.step(saves=step in (1, 2))
+    if step == 3:
+        raise RuntimeError("cue")
 dist.destroy_process_group()
 '''
 OWN_CHECKPOINTS = START + '''
@@ -72,3 +86,16 @@ def test_job_that_stopped_being_saved_resumes_from_its_own_checkpoint(job):
     done = job.launch(job.torchrun(2))
     assert (done.returncode, done.out) == (0, "resumed\n" * 2)
     assert done.err.count("wrote checkpoint.pt") == 1
+
+
+@pytest.mark.parametrize("failure", ["segfault * 1", "raise * 0"])
+@pytest.mark.extended
+def test_all_ranks_start_plainly_if_one_cannot_load(job, failure):
+    (job.work / "train.py").write_text(FRAGILE)
+    (job.work / ".cache/plan.json").write_text("[]")
+    fragile.install(job.home / "site-packages")
+    assert "RuntimeError: cue" in job.launch(job.torchrun(2)).err
+    fragile.set_failure(job.work, failure)
+    done = job.launch(job.torchrun(2))
+    assert (done.returncode, sorted(done.out.split())) == (0, list("4455"))
+    assert done.err.count("REITOS_CONTINUE=kept") == 1

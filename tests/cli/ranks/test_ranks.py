@@ -234,6 +234,7 @@ def test_a_stopped_job_is_refused_with_other_or_missing_ranks_and_then_continues
         assert f"taken by 3 ranks, and this job has {ranks}. To continue, start 3" in refused.notices[0]
     run_file, = job.work.glob("*/*.rank1.resume")
     run_file.rename(job.home / "away")
+    job.env["REITOS_CONTINUE"] = "kept"
     refused = job.launch(job.torchrun())
     assert refused.returncode != 0 and len(refused.notices) == 1
     assert "the savepoint of rank 1 is missing" in refused.notices[0]

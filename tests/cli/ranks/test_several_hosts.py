@@ -13,6 +13,7 @@ import threading
 import time
 from pathlib import Path
 
+import fragile
 import pytest
 from cli import BUILD, PYTHON
 from cuda_double import ML_PYTHON
@@ -150,12 +151,24 @@ def test_the_generation_before_stays_until_all_ranks_have_mirrored_a_newer_one(h
 def test_without_a_mirror_the_job_is_warned_and_continues_only_in_place(hosts):
     hosts.run("ab", {1: "save", 2: "stop 0"}, has_mirror=False)
     assert sum("The hosts do not share a mirror" in line for line in hosts.notices) == 1
+    hosts.job.env["REITOS_CONTINUE"] = "kept"
     assert hosts.run("ac", {}, has_mirror=False) == [2, 2]
     assert "the savepoint of rank 1 is missing. Give all hosts the same --mirror" in hosts.notices[0]
     assert hosts.run("abc", {}, has_mirror=False) == [2, 2, 2]
     assert "taken by 2 ranks, and this job has 3. To continue, start 2." in hosts.notices[0]
     assert hosts.run("ab", {}, has_mirror=False) == [0, 0]
     hosts.assert_finished(3)
+
+
+@pytest.mark.parametrize(("failure", "step"), [("segfault * 1", "0"), ("raise 3 0", "3")])
+def test_all_hosts_pass_over_a_savepoint_that_one_cannot_load(hosts, job, failure, step):
+    fragile.install(job.home / "site-packages")
+    (job.work / "train.py").write_text("import fragile\nthing = fragile.Fragile()" + SCRIPT.replace(
+        "    total += step", "    total += step; thing.step = step"))
+    hosts.run("ab", {1: "save", 2: "save", 3: "stop 0"})
+    fragile.set_failure(job.work, failure)
+    assert hosts.run("ab", {}) == [0, 0]
+    assert hosts.first_steps == [[step], [step]]
 
 
 def test_a_host_that_finishes_first_leaves_its_savepoints_to_the_last(hosts):
@@ -176,12 +189,12 @@ def test_a_generation_that_did_not_fit_the_mirror_does_not_count(hosts, job):
 
 
 @pytest.mark.extended
-def test_hosts_with_their_own_job_folders_are_warned_and_never_start_over(hosts):
+def test_hosts_with_their_own_job_folders_are_warned_and_start_over_if_swapped(hosts):
     hosts.has_own_folders = True
     hosts.run("ab", {1: "save", 2: "stop 0"})
     assert sum("The hosts do not share the job's folder" in line for line in hosts.notices) == 1
-    assert hosts.run("ba", {}) == [2, 2]
-    assert "the savepoint of ranks 0, 1 is missing" in hosts.notices[0]
+    assert hosts.run("ba", {}) == [0, 0]
+    assert sum("the savepoint of ranks 0, 1 is missing" in line for line in hosts.notices) == 1
 
 
 @pytest.mark.extended

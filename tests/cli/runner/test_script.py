@@ -188,7 +188,8 @@ def test_sigterm_takes_a_savepoint_for_another_host(cli):
     assert "The same command continues" in job.communicate(timeout=DEADLINE)[1]
     assert job.returncode == -signal.SIGTERM
     (cli.work / "go").touch()
-    assert "give every run the same --mirror" in cli(*RUN, "--data", cli.home / "alone", rc=2).err
+    refused = cli(*RUN, "--data", cli.home / "alone", rc=2, env=cli.env | {"REITOS_CONTINUE": "kept"})
+    assert "give every run the same --mirror" in refused.err
     assert cli(*RUN, *mirror, "--data", cli.home / "other").out == "end True\n"
 
 

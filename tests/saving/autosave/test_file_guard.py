@@ -63,6 +63,22 @@ def train():
 
 list(train())
 """
+# It is killed as soon as its savepoint is known to be behind. Its intervals are too long to make that stale.
+JUST_BEHIND = f"""{CUES}
+import autosave_cues, os, time
+print("own checkpoint:", os.path.exists("checkpoint"))
+for shard in range(3):
+    save_if(shard == 1)
+
+def train():
+    with open(os.environ["REITOS_TEST_FILE"], "w") as file:
+        file.write("newer")
+    while not os.path.exists("cue-kill") and not autosave_cues.is_behind():
+        yield time.sleep(0.02)
+    kill_if(True)
+
+list(train())
+"""
 INTERVAL = {"REITOS_STATE_AUTOSAVE": "0.5"}
 
 
@@ -130,6 +146,16 @@ def test_script_starts_plainly_instead_of_displacing_its_checkpoint(machine):
     machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
     done = machine(*RUN)
     assert done.out == "own checkpoint: True\nset aside: False\n" and "wrote checkpoint" in done.err
+
+
+@pytest.mark.parametrize(("name", "interval", "output"), [
+    ("checkpoint", "20", "own checkpoint: True\n"), ("result", "3", ""),
+], ids=["state-file", "other-output"])
+def test_state_file_counts_as_soon_as_a_savepoint_is_late(machine, name, interval, output):
+    (machine.work / "train.py").write_text(JUST_BEHIND)
+    machine.env["REITOS_TEST_FILE"] = name
+    machine(*RUN, rc=-signal.SIGKILL, env=machine.env | {"REITOS_STATE_AUTOSAVE": interval})
+    assert machine(*RUN).out == output
 
 
 def test_script_returns_to_its_stale_savepoint_after_plain_attempts(machine):

@@ -207,7 +207,13 @@ train(own.Model(), things.Loading("os.remove('kept'); open('log', 'w')"))""")
 def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
     [verdict], _ = rehearse(cli, f"value = things.Loading({code!r})\n{LOOP}")
     assert verdict["state"] == "unchecked"
-    assert verdict["why"]["code"] in ("check-inconclusive", "check-died")
+    assert verdict["why"]["code"] in ("check-inconclusive", "check-lacked-gpu", "check-died")
+    assert ("lacked the GPU" in verdict["why"]["text"]) == ("CUDA" in code)
+
+
+def test_an_error_about_a_memoryview_is_no_lack_of_memory(cli):
+    [verdict], _ = rehearse(cli, f"value = things.Loading(\"memoryview(b'').cast('=f')\")\n{LOOP}")
+    assert verdict["state"] == "failed"
 
 
 def rehearse_native_code(cli, system):

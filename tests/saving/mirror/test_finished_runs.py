@@ -323,4 +323,6 @@ def test_a_refusal_names_the_python_that_saved(rent, tmp_path):
     (tmp_path / "site-packages/gone.py").unlink()
     run_file = machine.work / "train.resume"
     run_file.write_text(json.dumps(json.loads(run_file.read_text()) | {"python": "3.9"}))
-    assert has_notice(machine(*RUN, rc=2).err, "script-needs-other-python")
+    refused = machine(*RUN, rc=2, env=machine.env | {"REITOS_CONTINUE": "kept"})
+    assert has_notice(refused.err, "script-needs-other-python")
+    assert "It needs Python 3.9" in machine(*RUN, rc=1).err

@@ -161,6 +161,8 @@ case("array_of_bytes", "import numpy as np\nb = bytearray(b'abcd'); a = np.fromb
      "b[0] = 65; result = [a.tolist(), np.shares_memory(a, np.frombuffer(b, 'u1'))]")
 case("empty_memoryview", "import numpy as np\nms = [memoryview(b'ab')[1:1], memoryview(np.ones(0)), memoryview(np.ones((2, 0)))]",
      "result = [[m.format, list(m.shape), m.readonly] for m in ms]")
+case("memoryview_of_foreign_format", "import numpy as np\na = np.arange(6, dtype='>f4').reshape(3, 2); ms = [memoryview(a), memoryview(a)[1:], memoryview(np.array(1j))]",
+     "a[1] = 9; result = [(m.format, m.shape, m.tobytes().hex()) for m in ms]")
 case("memoryview", "b = bytearray(b'abcdef'); m = memoryview(b)[2:4]", "b[2] = 65; result = [bytes(m).decode(), m.obj is b]")
 
 case("contexts_of_decimal", "import decimal\nc = decimal.getcontext(); own = decimal.Context(prec=4); c.prec = 9",

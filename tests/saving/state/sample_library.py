@@ -70,6 +70,25 @@ class Frozen:
         self.value = state["value"]
 
 
+class Configured:
+    """pickle saves it, and then cannot make it."""
+
+    def __new__(cls, size):
+        return super().__new__(cls)
+
+    def __init__(self, size):
+        self.size = size
+        self.lock = threading.Lock()
+
+    def __getstate__(self):
+        return {"size": self.size}
+
+    def __setstate__(self, state):
+        self.size = state["size"]
+        self.lock = threading.Lock()
+        TAGS.add("loaded")
+
+
 options = Options()
 
 

@@ -325,6 +325,11 @@ def test_a_label_that_the_reducer_omits_is_kept(round_trip):
                "assert index.name == 'z'")
 
 
+def test_an_object_whose_new_needs_an_argument_is_made_without_it(round_trip):
+    saved, loaded = round_trip("net = lib.Configured(3)", "assert 'net' not in globals() or net.size == 3")
+    assert saved["missing"] == loaded["missing"] == {}
+
+
 def test_a_class_that_a_package_builds_is_not_copied(round_trip, tmp_path):
     (tmp_path / "site/built-1.dist-info").mkdir(parents=True)
     (tmp_path / "site/built").mkdir()

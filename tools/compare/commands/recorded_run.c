@@ -53,7 +53,7 @@ int run_command(const struct cli *c, int (*execute)(struct run *, const struct c
     struct run_files files = run_files(r);
     recorder_clear(files.notebook);
     rc = cli_given(c, "prepare-only") ? run_write_prepared(r, e) : execute(r, c, e);
-    if (run_has_lost_place(r)) {
+    if (run_must_start_again(r)) {
         recorder_clear(files.notebook);
         rc = execute(r, c, e);
     }

@@ -10,6 +10,10 @@ process measures two delays, each of which ends with its next savepoint:
 A long delay must also exceed DELAY_FACTOR intervals, and as many times the longest one that the run has come
 through. The marks are empty files in the savepoint's undo log, whose modification time is the start of the
 delay. If they cannot be written, the savepoint counts as current.
+
+The mark BEHIND waits for neither the intervals nor OVERDUE_MIN_S, and counts only for a program's own state
+files (state_files.py). A savepoint with more work than BEHIND_SAVED_MAX_S does not get it: if such a file is
+taken for a state file by mistake, starting over would lose far more than continuing repeats.
 """
 
 from __future__ import annotations
@@ -24,7 +28,9 @@ from pathlib import Path
 
 STALE = "stale"  # the run has gone on for long
 SUPERSEDED = "superseded"  # and for at least SUPERSEDED_SHARE of the time that the savepoint holds
+BEHIND = "behind"  # its next savepoint is later than any before
 SUPERSEDED_SHARE = 0.1
+BEHIND_SAVED_MAX_S = 1800  # SUPERSEDED_SHARE of it is the three minutes until a savepoint is stale, by default
 DELAY_FACTOR = 2
 BLOCKED_MIN_S = 3
 OVERDUE_MIN_S = 30  # with a short interval, a slow import must not count
@@ -47,10 +53,11 @@ class Delay:
         self.longest_s = max(self.longest_s, self.seconds or 0)
         self.seconds = None
 
+    def is_unusual(self, minimum_s: float) -> bool:
+        return self.seconds is not None and self.seconds >= max(minimum_s, DELAY_FACTOR * self.longest_s)
+
     def is_long(self, interval_s: float) -> bool:
-        if self.seconds is None:
-            return False
-        return self.seconds >= max(self.minimum_s, DELAY_FACTOR * interval_s, DELAY_FACTOR * self.longest_s)
+        return self.is_unusual(max(self.minimum_s, DELAY_FACTOR * interval_s))
 
 
 class UnsavedTime:
@@ -75,7 +82,11 @@ class UnsavedTime:
 
     @property
     def is_stale(self) -> bool:
-        return bool(self._marks)
+        return STALE in self._marks
+
+    @property
+    def is_behind(self) -> bool:
+        return BEHIND in self._marks
 
     @property
     def log(self) -> str | None:
@@ -120,6 +131,9 @@ class UnsavedTime:
             if self._overdue.seconds is None:
                 return
             self._delayed_since_ns = self._delayed_since_ns or time.time_ns()
+            is_late = self._blocked.is_unusual(0) or self._overdue.is_unusual(BLOCKED_MIN_S)
+            if is_late and self._saved_s <= BEHIND_SAVED_MAX_S:
+                self._mark(BEHIND)
             if not self._blocked.is_long(interval_s) and not self._overdue.is_long(interval_s):
                 return
             if self._overdue.seconds >= SUPERSEDED_SHARE * self._saved_s:
@@ -144,7 +158,17 @@ def read_marks(log: str | None) -> dict[str, int]:
     return {path.name: path.stat().st_mtime_ns for path in paths if path.exists()}
 
 
+def is_marked_behind(log: str | None) -> bool:
+    return log is not None and Path(log, BEHIND).exists()
+
+
+def mark_superseded(log: str) -> None:
+    """Makes whatever is written from now on newer work than that savepoint. Raises OSError."""
+    for name in {STALE, SUPERSEDED} - read_marks(log).keys():
+        Path(log, name).touch(0o600)
+
+
 def remove_marks(log: str) -> None:
     """Makes a savepoint current again, once the run has returned to it."""
-    for name in read_marks(log):
-        Path(log, name).unlink()
+    for name in STALE, SUPERSEDED, BEHIND:
+        Path(log, name).unlink(missing_ok=True)

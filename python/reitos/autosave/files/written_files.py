@@ -101,6 +101,7 @@ class WrittenFiles:
         self.ranks: Ranks | None = None
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
         self.console_logs: set[str] = set()  # where a script's standard output and error go
+        self.rewinding: Event[[]] = Event()  # every rank has loaded a savepoint, and no file has changed yet
         self.rewound: Event[[]] = Event()  # the files are back at a savepoint, as far as they can be
         self.crashed_by_ns: int | None = None  # a time by which the last process had died, if one is known
         self.stopping = False  # the process exits at its next savepoint
@@ -689,6 +690,7 @@ class WrittenFiles:
         self._later.before_undo(changes)
         if self.ranks:
             changes = self.ranks.before_undo(changes, folder if log else None, self.ignored)
+        self.rewinding.emit()
         plan = self._plan(changes, folder, has_waited, log is not None, goes_back)
         leaving = {path for path, node in plan.vacate.items() if is_folder(node)}
         kept = KeptCopies(leaving, {*changes.places[LISTED], *changes.names}, self._source)

@@ -13,7 +13,9 @@ as incomplete unless the loop has read the rest. Forked workers record nothing.
 
 from __future__ import annotations
 
+import genericpath
 import os
+import pathlib
 import re
 import sys
 import types
@@ -21,6 +23,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos import _state
+from reitos.autosave.checks.state_files import Lookups
 from reitos.autosave.files import named_files
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.inputs import file_states, variable_reads
@@ -48,6 +51,8 @@ READS_TABLES_NATIVELY = re.compile(r"\b(polars|pyarrow|duckdb|pl\.(read|scan)_cs
 
 READS = Patch("An audit hook for reads", "Records which files and folders your code reads, to compare them "
               "before it continues.")
+TESTS = Patch("os.path.exists, os.path.isfile, Path.exists, Path.is_file",
+              "Records which files your code looks for, to recognize its own checkpoints.")
 
 current: Recorder | None = None
 
@@ -75,6 +80,7 @@ class Recorder:
     def __init__(self, activity: FileActivity, data: str) -> None:
         self.record = Record()
         self.sites = Sites()
+        self.lookups = Lookups()
         self.overflowed: set[Site] = set()  # some of their inputs are not recorded
         self.revision = 0  # grows whenever the record changes
         self.is_active = False
@@ -96,6 +102,11 @@ class Recorder:
         current = self
         READS.install(_state.watch_reads, self._on_event)
         native_writes.announced.subscribe(self._on_native_write)
+        for name in "exists", "isfile":
+            TESTS.observe(genericpath, name, before=self._on_test)
+            TESTS.replace(os.path, name, getattr(genericpath, name))
+        for name in "exists", "is_file":
+            TESTS.observe(pathlib.Path, name, before=self._on_test)
 
     def _begin(self, started_ns: int) -> None:
         variable_reads.install().listener = self
@@ -105,6 +116,7 @@ class Recorder:
         self.is_active = False
         self.sites.close()
         self.sites = Sites()
+        self.lookups.clear()
         self._seen = set()
         self._written = set()
         self._variable_reads = {}
@@ -195,7 +207,23 @@ class Recorder:
                     if event != "os.mkdir" and (event != "os.link" or _is_recorded(caller)):
                         self._note_write(path)
                 elif use is not Use.START and caller and _is_recorded(caller):
+                    self._note_lookup(path, use)
                     self._on_read(use, path, caller)
+
+    def _on_test(self, path: object = None, *others: object, **named: object) -> None:
+        if self.is_active and os.getpid() == self._pid and _is_recorded(sys._getframe(1).f_back):
+            self._note_lookup(path, Use.READ)
+
+    def _note_lookup(self, given: object, use: Use) -> None:
+        if not self.lookups.admit():
+            return
+        path = self._locate(given)
+        if path is None:
+            return
+        if use is Use.LIST:
+            self.lookups.note_folder(path)
+        elif path not in self._written:
+            self.lookups.note_file(path)
 
     def _on_native_write(self, path: object) -> None:
         with READS.recording():
@@ -224,6 +252,7 @@ class Recorder:
             return
         if len(self._written) < ENTRIES_MAX:
             self._written.add(path)
+        self.lookups.note_write(path)
         if self.record.files.pop(path, None):
             self.revision += 1
 

@@ -24,6 +24,7 @@ from typing import Any
 
 from reitos.autosave.rehearsal.job import Job
 from reitos.patches.patching import Patch
+from reitos.wording.messages import message
 
 OUTSIDE_EVENTS = {"socket.connect", "socket.bind", "socket.getaddrinfo", "socket.gethostbyname", "os.kill",
                   "subprocess.Popen", "os.system", "os.posix_spawn", "os.fork", "fcntl.flock", "fcntl.lockf",
@@ -34,9 +35,9 @@ WRAPPERS = "reitos.autosave.setup.", "reitos.autosave.rehearsal.blame", "reitos.
 # These match the errors of Python and of libraries, for which there are no codes.
 OUTSIDE_WORDS = re.compile(
     r"/|errno|os ?error|ioerror|unsaveable|permi|denied|read-?only|\bfile|director|changed|\block|busy|in use"
-    r"|memoryerror|\bmemory|alloc|resource|thread|timeout|timed out|connect|network|offline|socket|address"
-    r"|secret|cuda|cudnn|cublas|gpu|nvidia|nvml|nccl|\bhip\b|rocm|\btpu|xla|triton|\bdevices?\b|driver|backend"
-    r"|process.?group|distributed|display", re.IGNORECASE)
+    r"|memoryerror|\bmemory\b|alloc|resource|thread|timeout|timed out|connect|network|offline|socket|address"
+    r"|secret|\btpu|xla|\bdevices?\b|driver|backend|process.?group|distributed|display", re.IGNORECASE)
+GPU_WORDS = re.compile(r"cuda|cudnn|cublas|gpu|nvidia|nvml|nccl|\bhip\b|rocm|triton", re.IGNORECASE)
 ERROR_NAME = re.compile(r"\b[A-Z]\w*(?:Error|Exception)\b")
 SHARES = re.compile("shares objects with")  # DEC_SHARES_WITH in reitos_state/dec.h
 MISTAKES = {"TypeError", "AttributeError", "RecursionError"}
@@ -60,6 +61,13 @@ def _is_own_access(stack: list[types.FrameType]) -> bool:
         if module.partition(".")[0] not in sys.stdlib_module_names:
             return False
     return False
+
+
+def describe_doubt(why: str) -> str:
+    """Returns the reason of an inconclusive rehearsal. It blames the GPU only for an error that names one."""
+    if GPU_WORDS.search(why):
+        return message("check-lacked-gpu", why=why)
+    return message("check-inconclusive", why=why)
 
 
 class Blame:
@@ -113,7 +121,7 @@ class Blame:
     def is_on_savepoint(self, errors: list[str]) -> bool:
         """Returns whether a real continuation would fail too. `errors`: why each variable did not load."""
         text = "\n".join(errors)
-        if self.has_reached_outside() or OUTSIDE_WORDS.search(text):
+        if self.has_reached_outside() or OUTSIDE_WORDS.search(text) or GPU_WORDS.search(text):
             return False
         # A variable that merely shares objects with a lost one has no error of its own.
         raised = {name for error in errors if not SHARES.search(error) for name in ERROR_NAME.findall(error)}

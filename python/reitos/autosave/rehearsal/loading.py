@@ -22,7 +22,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.constants import Constants
 from reitos.autosave.needs import Needs
 from reitos.autosave.position import Resumption
-from reitos.autosave.rehearsal.blame import Blame
+from reitos.autosave.rehearsal.blame import Blame, describe_doubt
 from reitos.autosave.rehearsal.job import Job, StartKernel
 from reitos.autosave.setup import devices, offline, tensorflow_files
 from reitos.autosave.setup.file_calls import FileCalls
@@ -145,11 +145,11 @@ def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
         except NotResumable as error:
             if blame.is_on_savepoint([why for name, why in missing.items() if name not in job.unsaved]):
                 return Verdict(FAILED, reason_of(error))
-            return Verdict(UNCHECKED, message("check-inconclusive", why=error))
+            return Verdict(UNCHECKED, describe_doubt(reason_of(error)))
     if inexact is None:
         return Verdict(CHECKED, _describe_unloaded(job, missing))
     if job.lacks_surroundings or blame.has_reached_outside():
-        return Verdict(UNCHECKED, message("check-inconclusive", why=inexact))
+        return Verdict(UNCHECKED, describe_doubt(inexact))
     return Verdict(UNPROTECTED, inexact)
 
 

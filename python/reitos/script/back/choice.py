@@ -42,6 +42,7 @@ from reitos.wording.messages import message
 def describe_run(file: RunFile, mask: Callable[[list[str]], list[str]] = masked) -> dict[str, str]:
     """Returns the run file for the record of a savepoint, as JSON text, because a name need not be UTF-8."""
     record = {**file.record, "arguments": mask(file.record["arguments"]), "saved_on": os.uname().nodename}
+    record.pop("kept", None)  # it has unmasked arguments, and serves only this machine's run file
     command = record.pop("command", None)  # its arguments may hold secrets; the next attempt writes it again
     if command:
         record["place"] = of_job.place_of(command)

@@ -195,6 +195,12 @@ class Start:
     last_number: int = 0  # of any rank's newest generation
 
 
+def previous_common(holdings: Sequence[Holding]) -> str:
+    """Returns the generation that all ranks have before their newest common one, or an empty string."""
+    newest = newest_common(holding.sizes for holding in holdings)
+    return newest_common(holding.sizes.keys() - {newest} for holding in holdings)
+
+
 def choose(holdings: Sequence[Holding]) -> Start:
     """Only a job that was killed before all had stored its first generation may start over."""
     sizes = {generation: size for holding in holdings for generation, size in holding.sizes.items()}

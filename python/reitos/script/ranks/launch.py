@@ -6,7 +6,7 @@ import contextlib
 import glob
 import json
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from reitos import script
 from reitos.script import Refused, run_file
@@ -17,6 +17,7 @@ from reitos.wording.messages import message
 
 VARIABLE = "REITOS_RANK"  # the Job of a task (tasks.py), or of a rank that its parent has started
 RESTARTS_PER_RETURN = 1_000_000  # keeps a return from the queue apart from the launcher's next restart
+RESTARTS_PER_FAILED_LOAD = 100_000  # likewise
 
 
 def _number(variable: str) -> int:
@@ -47,13 +48,15 @@ class Job:
             object.__setattr__(self, "local_rank", self.rank)
 
 
-def find(returns: int = 0) -> Job | None:
+def find(returns: int = 0, failed_loads: int = 0) -> Job | None:
     """Returns None for a process that runs alone, without torchrun.
 
-    `returns` is how often this process has stepped aside. The launcher does not notice that.
+    `returns` is how often this process has stepped aside, and `failed_loads` how often it has replaced itself
+    after a savepoint did not load. The launcher notices neither.
     """
     if described := os.environ.pop(VARIABLE, ""):
-        return Job(**json.loads(described))
+        job = Job(**json.loads(described))
+        return replace(job, restarts=job.restarts + failed_loads * RESTARTS_PER_FAILED_LOAD)
     size, rank = _number("WORLD_SIZE"), _number("RANK")
     port, obstacle = _number("MASTER_PORT"), ""
     local_rank = _number("LOCAL_RANK")
@@ -66,6 +69,7 @@ def find(returns: int = 0) -> Job | None:
         return Job(rank, size, 0, port, "", host=os.environ.get("MASTER_ADDR", ""), spans_hosts=True,
                    is_first_on_host=local_rank == 0, launcher="torchrun", local_rank=local_rank)
     restarts = _number("TORCHELASTIC_RESTART_COUNT") + returns * RESTARTS_PER_RETURN
+    restarts += failed_loads * RESTARTS_PER_FAILED_LOAD
     return Job(rank, size, restarts, port, obstacle, launcher="torchrun", local_rank=local_rank)
 
 

@@ -118,6 +118,11 @@ def count_restarts(store: Store, job: Job, program: str, seconds: float) -> int:
         last = store.swap(key, last, _encode(call))
 
 
+def raise_alarm(store: Store, key: str, why: dict[str, Any]) -> dict[str, Any]:
+    """Tells the ranks of an earlier Meeting that a load has failed. Returns the first rank's reason."""
+    return dict(json.loads(store.swap(key, b"", _encode(why))))
+
+
 class Meeting:
     """program: the same for all ranks that belong together. A launcher may run it several times in a row."""
 
@@ -146,6 +151,18 @@ class Meeting:
         """Returns True for the first call with this topic in the whole job."""
         token = os.urandom(8).hex().encode()
         return self._swap(_digest(topic), b"", token) == token
+
+    # ---- for script/fallback.py ----
+
+    @property
+    def alarm(self) -> str:
+        """The key for raise_alarm(), which a rank's next program calls if this one fails to load."""
+        return f"{self._prefix}/alarm"
+
+    def read_alarm(self) -> dict[str, Any] | None:
+        """Returns the reason that raise_alarm() has stored, if any."""
+        value = self._read("alarm")
+        return None if value == UNSET else dict(json.loads(value))
 
     # ---- for rounds.py ----
 

@@ -9,6 +9,9 @@ from reitos.wording.messages import message
 CONTINUING_CODES = {"continuing", "continuing-at"}  # only rank 0 prints these
 # A job prints one message on each of these topics, whatever its fields are. The keys are codes.
 TOPICS = {
+    "savepoint-kept": "kept",
+    "previous-savepoint-tried": "previous",
+    "next-attempt-starts-plainly": "next attempt",
     "protection-unchecked": "not checked",
     "command-continues": "continues",
     "savepoint-not-mirrored": "not mirrored",

@@ -31,6 +31,7 @@ from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, report, stale_savepoint
 from reitos.script.back import of_ranks
 from reitos.script.back.choice import SavepointChoice
+from reitos.script.fallback import Fallback
 from reitos.script.ranks import agreement, hosts, launch, layout, local_meeting, outcomes
 from reitos.script.ranks.address import PresentAddress
 from reitos.script.ranks.agreement import (
@@ -46,7 +47,7 @@ from reitos.script.ranks.agreement import (
     Start,
 )
 from reitos.script.ranks.launch import Job
-from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace
+from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace, raise_alarm
 from reitos.script.ranks.mirrored import Mirrored
 from reitos.script.ranks.notices import CONTINUING_CODES, describe_absence, name_ranks, topic_of
 from reitos.script.ranks.other_channels import OtherChannels
@@ -84,7 +85,8 @@ class Stored(NamedTuple):
 class RankProcess:
     """Implements running_cell.Ranks. For the main thread, except where noted."""
 
-    def __init__(self, job: Job, program: str, keeper: Keeper) -> None:
+    def __init__(self, job: Job, program: str, keeper: Keeper, fallback: Fallback) -> None:
+        self._fallback = fallback
         self._job, self._keeper, self._timer, self._pid = job, keeper, keeper.host.timer, os.getpid()
         self._obstacle = job.obstacle  # once set, this rank takes part in no more rounds
         self._has_left = False
@@ -118,6 +120,8 @@ class RankProcess:
                 store: Store = LauncherStore(job.host, job.task_port or job.port, job.secret)
                 if job.folder:
                     store = local_meeting.FileStore(job.folder)
+                if fallback.failures.alarm:
+                    fallback.failures.why = raise_alarm(store, fallback.failures.alarm, fallback.failures.why)
                 if job.spans_hosts:
                     program = os.path.basename(program)  # -o may differ between hosts
                     job = replace(job, restarts=count_restarts(store, job, program, START_S))
@@ -207,7 +211,9 @@ class RankProcess:
 
         Raises Refused, Refusal or Closed.
         """
-        stock = self._read_first_stock(file.key) if file.earlier else {}
+        fallback = self._fallback
+        fallback.watch(self._meeting)
+        stock = self._read_first_stock(file.key) if file.earlier and not fallback.is_exhausted else {}
         has_saved = bool(file.earlier and file.earlier["saved_on"])
         if self._job.spans_hosts and not file.earlier:  # its run file may be in another host's working folder
             has_saved = launch.has_any_rank_saved(self._program)
@@ -245,18 +251,30 @@ class RankProcess:
         return found
 
     def _find_newest(self, stock: dict[str, Stored], holdings: list[Holding], file: RunFile) -> Autosave | None:
+        fallback = self._fallback
         start = agreement.choose(holdings)
-        if start.other_size or start.missing:
+        if start.other_size or (start.missing and not fallback.is_allowed):
             raise Refused(self._describe_refusal(start, holdings, file))
         self._last_number = start.last_number
         if self._warning:
             report(self._warning)
+        if fallback.failures.count:
+            start.generation = "" if fallback.is_exhausted else agreement.previous_common(holdings)
+        if fallback.failures.count and not start.generation:
+            fallback.start_plainly()
+            return None
+        if start.missing:
+            fallback.start_plainly(message("rank-savepoint-not-here", ranks=name_ranks(start.missing),
+                                           remedy=self._advise_on_missing()))
+            return None
         if not start.generation:
             if any(each.has_run for each in holdings):
                 report(message("ranks-start-over"))
             return None
         chosen = stock[start.generation]
         found = Autosave.read(self._keeper.ask, chosen.version)
+        if not fallback.admits(found, self._undo.gather):
+            return None
         if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
             return None
         self._expect(chosen.label)
@@ -280,17 +298,20 @@ class RankProcess:
         intact = next((name for name, each in zip(self._run_files, holdings, strict=True) if each.sizes), "")
         if start.other_size:
             return launch.describe_other_size(start.other_size, self._job.size, intact, file.pattern)
-        remedy = "Use the same data folder and run files as before, or run `reitos store repair`"
+        return message("rank-savepoint-missing", ranks=name_ranks(start.missing),
+                       remedy=self._advise_on_missing(), advice=launch.describe_exits(intact, file.pattern))
+
+    def _advise_on_missing(self) -> str:
         if self._job.spans_hosts:
-            remedy = ("Give all hosts the same --mirror and working folder as before, or run each rank on its "
-                      "earlier host")
-        return message("rank-savepoint-missing", ranks=name_ranks(start.missing), remedy=remedy,
-                       advice=launch.describe_exits(intact, file.pattern))
+            return ("Give all hosts the same --mirror and working folder as before, or run each rank on its "
+                    "earlier host")
+        return "Use the same data folder and run files as before, or run `reitos store repair`"
 
     def _exchange_holdings(self, holding: Holding, file: RunFile) -> list[Holding] | None:
         if self._meeting is None:
             return None
         post = {"holding": asdict(holding), "attempt": self._token, "pid": self._pid, "file": file.path}
+        post["failures"] = self._fallback.describe()
         if self._mirrored:
             outcomes.note_start(self._program, self._token)
             data = self._keeper.files.data
@@ -300,6 +321,7 @@ class RankProcess:
             self._obstacle = reason_of(Absent(posts.index(None)))
             return None
         self._attempt, self._run_files = posts[0]["attempt"], [post["file"] for post in posts]
+        self._fallback.agree([post["failures"] for post in posts])
         tokens = [post["attempt"] for post in posts]
         outcomes.keep_only(self._program, tokens)
         if self._job.spans_hosts:

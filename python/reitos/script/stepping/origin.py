@@ -54,6 +54,18 @@ def reap_children(spared: Collection[int]) -> None:
             os.waitpid(pid, 0)
 
 
+def cancel_restart() -> None:
+    """Undoes Origin.prepare_restart()."""
+    from reitos import _state  # this file is imported before the extension has been built
+    _state.cancel_restart()
+
+
+def restart_as_prepared() -> None:
+    """Starts the program of Origin.prepare_restart(). For any thread. Raises OSError."""
+    from reitos import _state
+    _state.restart()
+
+
 class Origin:
     """Create it before the process changes its environment, arguments or descriptors."""
 
@@ -79,6 +91,14 @@ class Origin:
             if not os.path.exists(path):
                 return message("stay-for-missing-path", path=path)
         return None
+
+    def prepare_restart(self, variables: dict[str, str]) -> None:
+        """Makes a crash start the program again, with `variables` added. It must call reap_children()."""
+        from reitos import _state
+        arguments = [self._program, *self._arguments[1:]]
+        entries = [f"{name}={value}" for name, value in {**self._environment, **variables}.items()]
+        _state.prepare_restart(list(map(os.fsencode, arguments)), list(map(os.fsencode, entries)),
+                               os.fsencode(self._folder), list(self._inherited))
 
     def restart(self, variables: dict[str, str], kept: Collection[int]) -> NoReturn:
         """Adds `variables` and the descriptors `kept` to the original ones. Raises OSError."""

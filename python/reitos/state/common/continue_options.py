@@ -14,6 +14,7 @@ CHANGED_CODE = "changed-code"  # a script or batch notebook takes edits to code 
 CHANGED_INPUTS = "changed-inputs"  # a step continues although its command has rewritten what it read
 CHANGED_OUTPUTS = "changed-outputs"  # a run continues although its earlier outputs were replaced or erased
 STALE = "stale"  # a run continues although it has written files long after its savepoint
+KEPT = "kept"  # a command returns to the savepoint that did not load, and does not run without it
 IF_SAVED = "if-saved"  # having no savepoint is not an error
 INEXACT = "inexact"  # objects that are not restored exactly are no obstacle
 START_AGAIN = "start-again"  # a batch notebook's edited cell does not continue; the runner acts on it
@@ -22,7 +23,7 @@ BACK_AGAIN = "back-again"  # a script goes back although it has done so with the
 APPLY = "apply"  # the changes of the plan are accepted
 AS_SAVED = "as-saved"  # the run continues without them
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
-         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED)
+         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED, KEPT)
 SHOWN_PLAN = "REITOS_SHOWN_PLAN"  # for a cell's programs: the ID of the only plan that APPLY accepts
 UNKNOWN_VARIABLES = "REITOS_UNKNOWN_VARIABLES"  # names that a dry run takes from the savepoint; see dry_job.py
 

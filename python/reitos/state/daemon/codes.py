@@ -26,6 +26,7 @@ _RELEASED_NOT_FETCHED = re.compile(r"\bmirror (/|cannot be read)")
 
 # The codes within an image's reasons (STATE_MARK_* in src/saving/state/image.h).
 _NOT_FETCHED_MARKS = "its data is missing: chunk", "its data is unavailable:"
+_OUT_OF_REACH_MARKS = "its data is unavailable:", "the mirror cannot be read"  # the second has no code
 
 
 def _of_released_text(text: str) -> str | None:
@@ -48,6 +49,11 @@ def is_mirror_full(status: dict[str, Any]) -> bool:
 def is_not_fetched(reason: str) -> bool:
     """Whether a name is missing from an image because the daemon could not find or reach its data."""
     return any(mark in reason for mark in _NOT_FETCHED_MARKS) or bool(_RELEASED_NOT_FETCHED.search(reason))
+
+
+def is_out_of_reach(reason: str) -> bool:
+    """Whether data could not be read because the mirror does not answer, as opposed to being lost."""
+    return any(mark in reason for mark in _OUT_OF_REACH_MARKS)
 
 
 def split_stream_failure(data: bytes) -> tuple[str, str | None]:

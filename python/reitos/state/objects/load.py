@@ -39,6 +39,7 @@ class Quiet:
 
 
 T = typing.TypeVar("T")
+CASTABLE_FORMATS = set("?bBchHiIlLqQnNfdP")  # by memoryview.cast()
 
 
 class QuietGeneric(typing.Generic[T]):
@@ -329,7 +330,13 @@ class Context:
 
     def make_memoryview(self, owner, offset, length, form, shape, readonly):
         v = memoryview(owner)
-        if shape == (0,):  # cast() refuses a shape with a zero
+        if form.lstrip("@") not in CASTABLE_FORMATS:  # so the view was its owner's, or a slice of that
+            if shape and v.nbytes:
+                first = offset * len(v) // v.nbytes
+                v = v[first:first + shape[0]]
+            if (v.format.lstrip("<"), v.shape) != (form, shape):
+                raise ValueError(f"the owner of a view no longer has the format {form} and its shape")
+        elif shape == (0,):  # cast() refuses a shape with a zero
             v = v.cast("B")[:0].cast(form)
         elif length or (v.format, v.shape) != (form, shape):
             v = v.cast("B")[offset:offset + length].cast(form, shape)

@@ -18,6 +18,7 @@ from reitos.state.common.reflection import (
     lookup,
     python_class,
     set_names,
+    solid_base,
 )
 from reitos.state.common.saved_as import AS_FIELDS, AS_GLOBAL, AS_REDUCE, How
 from reitos.state.objects import attributes as stored
@@ -77,11 +78,26 @@ def attributes_or_reducer(save: Handlers, known: dict[int, tuple[str, str]],
     return AS_REDUCE, (function, args, state, items, pairs, set_and_check)
 
 
+@pickling_code.once_per_class
+def _lacks_arguments(tp: type) -> bool:
+    """Returns whether the class's __new__() needs arguments, although object.__new__() could replace it."""
+    function = getattr(lookup(tp, "__new__"), "__func__", None)
+    if type(function) is not types.FunctionType or solid_base(tp) is not object:
+        return False
+    code = function.__code__
+    if code.co_kwonlyargcount > len(function.__kwdefaults__ or ()):
+        return True
+    return code.co_argcount - len(function.__defaults__ or ()) > 1
+
+
 def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
     """What a reducer gave: (flags, items, pairs, (function, arguments), all that follows)."""
     if not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6 or not isinstance(reduced[1], tuple):
         raise Unsaveable(stored_reason("unsaved-invalid-reduce"))
     may_call(save, reduced[0])
+    is_bare = reduced[0] is vars(copyreg)["__newobj__"] and len(reduced[1]) == 1 and reduced[1][0] is type(v)
+    if is_bare and _lacks_arguments(type(v)):  # pickle could not load it
+        reduced = vars(copyreg)["_reconstructor"], (type(v), object, None), *reduced[2:]
     if len(reduced) == 2 and not type(v).__dictoffset__ and id(type(v)) not in save.unverified:
         return 0, 0, 0, (reduced[0], reduced[1]), ()  # there is nothing to add
     function, args, state, items, pairs, setter = reduced + (None,) * (6 - len(reduced))

@@ -39,7 +39,9 @@ struct run {
     struct nbrun *nbrun;
     bool takes_savepoints;
     bool has_lost_place; /* the edited cell could not continue, so the run starts it again */
-    struct keep *keep;   /* NULL: no state is kept */
+    uint64_t savepoint;  /* that the cell is to continue from, or to start again without; or 0 */
+    bool has_failed_to_load; /* that savepoint */
+    struct keep *keep;       /* NULL: no state is kept */
     struct run_steps steps;
     json_t *notebook;
     json_t *partial_outputs; /* see struct nbrun_conf */
@@ -244,7 +246,7 @@ static int follow_plan(struct run *r, const struct resume_plan *plan, const json
     }
     nbresume_mark_corrections(r->notebook, plan->corrections);
     if (!plan->done && !plan->autosave) {
-        if (!r->has_lost_place && !nc->is_output_lost) /* nbrun.c reports these */
+        if (!run_must_start_again(r) && !nc->is_output_lost) /* nbrun.c reports these */
             fprintf(stderr, NBRUN_STARTS_OVER "\n");
         return 0;
     }
@@ -261,6 +263,17 @@ static int follow_plan(struct run *r, const struct resume_plan *plan, const json
                 (unsigned long long)plan->version);
     }
     return plan->done ? tell_missing(r, plan->version, e) : 0;
+}
+
+/* Extends the code that restores. A kernel of an earlier release lacks that function. */
+static void pass_over_savepoint(const struct run *r, struct nbrun_conf *nc, char **restore)
+{
+    autofree char *before = *restore;
+    *restore = xasprintf("%s\ngetattr(__import__('reitos.state.resume', fromlist=['resume']), "
+                         "'pass_over', int)(%llu)",
+                         before ? before : "", (unsigned long long)r->savepoint);
+    nc->partial_outputs = NULL;
+    fprintf(stderr, MSG_CELL_STARTS_WITHOUT_SAVEPOINT_TEXT "\n", (int)r->savepoint);
 }
 
 /* Sets *ret to the answer to `cells`, unless no run has saved a version. */
@@ -329,10 +342,15 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     struct resume_rules rules = resume_rules_parse(sys.env("REITOS_CONTINUE"));
     rules.allow_errors = nc->allow_errors;
     rules.starts_edited_again |= r->has_lost_place;
+    rules.skips_savepoint = r->has_failed_to_load;
     struct resume_plan plan = resume_plan_make(r->notebook, old, versions, rules);
+    if (!r->has_failed_to_load && !rules.demands_savepoint)
+        r->savepoint = plan.autosave;
     if (rules.is_as_saved && plan.autosave)
         resume_plan_drop_edits(&plan, r->notebook, versions);
     rc = follow_plan(r, &plan, old, nc, restore, e);
+    if (r->has_failed_to_load)
+        pass_over_savepoint(r, nc, restore);
     resume_plan_free(&plan);
     return rc;
 }
@@ -559,6 +577,7 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
         keep_publish_end(r->keep, rc); /* the kernel may have written its status once more */
     }
     r->has_lost_place = rc == 1 && nbrun_has_lost_place(r->nbrun);
+    r->has_failed_to_load = rc == 1 && r->savepoint && nbrun_has_failed_to_load(r->nbrun);
     kern_close(STEAL(r->kern));
     r->nbrun = nbrun_free(r->nbrun);
     keep_close(STEAL(r->keep));
@@ -578,9 +597,9 @@ int run_open(const struct cli *c, struct run **ret, struct err *e)
     return 0;
 }
 
-bool run_has_lost_place(const struct run *r)
+bool run_must_start_again(const struct run *r)
 {
-    return r->has_lost_place;
+    return r->has_lost_place || r->has_failed_to_load;
 }
 
 struct run_files run_files(const struct run *r)

@@ -30,8 +30,8 @@ int run_write_prepared(const struct run *r, struct err *e) WARN_UNUSED;
 /* Runs the cells in a new kernel and writes the output. Returns the exit code or an error. */
 int run_notebook(struct run *r, const struct cli *c, struct run_steps steps,
                  struct err *e) WARN_UNUSED;
-/* Whether that has failed because an edited cell no longer has the place of its savepoint. The next
- * call then starts the cell again. */
-bool run_has_lost_place(const struct run *r);
+/* Whether that has failed because an edited cell no longer has the place of its savepoint, or
+ * because that has not loaded. The next call then starts the cell again. */
+bool run_must_start_again(const struct run *r);
 
 #endif

@@ -12,8 +12,10 @@
 #include "base/alloc.h"
 #include "base/config/installed.h"
 #include "base/files/fs.h"
+#include "base/messages.h"
 #include "cli/commands/notebooks/run_queue.h"
 #include "cli/core/python_module.h"
+#include "cli/runner/resume_plan.h"
 #include "cli/runner/run_name.h"
 #include "cli/runner/run_origin.h"
 #include "cli/runner/script_footprint.h"
@@ -176,6 +178,25 @@ static int exec_resumably(const struct cli *c, const char *const *python, struct
     return python_module_exec(&module, e);
 }
 
+/* Whether the program is to run plainly after this error of the store. No code marks damage. */
+static bool runs_despite(const struct err *e)
+{
+    if (!strstr(e->msg, "reitos store repair") || sys.env("REITOS_DRY_RUN") || sys.env(FROM) ||
+        resume_rules_parse(sys.env("REITOS_CONTINUE")).demands_savepoint)
+        return false;
+    fprintf(stderr, "reitos: " MSG_STORE_DAMAGED_TEXT "\n", e->msg);
+    return true;
+}
+
+/* Whether STEP describes a program of the user's that is neither a rank nor going back. */
+static bool is_lone_step(void)
+{
+    autojson json_t *step = json_loads(strchrnul(sys.env(STEP), ' '), 0, NULL);
+    return json_array_size(json_object_get(step, "command_line")) > 0 &&
+           json_get_int(step, "size", 0) == 1 && !json_get_int(step, "from_version", 0) &&
+           !json_get_bool(step, "is_discarded", 0);
+}
+
 /* The hook has replaced a Python program of a job with this process, which starts it again. */
 static int exec_step(const struct cli *c, struct err *e)
 {
@@ -188,7 +209,12 @@ static int exec_step(const struct cli *c, struct err *e)
     struct cli script = *c;
     script.operands += count;
     script.noperands -= (int)count;
-    return exec_resumably(&script, python, e);
+    int rc = exec_resumably(&script, python, e);
+    if (!sys.env(FALLBACK) && is_lone_step() && runs_despite(e)) {
+        sys_set_env(FALLBACK, python[0]);
+        run_script_fall_back();
+    }
+    return rc;
 }
 
 void run_script_fall_back(void)
@@ -225,6 +251,8 @@ int run_script(const struct cli *c, struct err *e)
     paths_find(&paths, &c->conf);
     const char *python[] = {paths.python, NULL};
     rc = resumes ? exec_resumably(c, python, e) : exec_plainly(c, paths.python, e);
+    if (resumes && runs_despite(e))
+        rc = exec_plainly(c, paths.python, e);
     paths_free(&paths);
     return rc;
 }

@@ -1,0 +1,203 @@
+"""Lets a command run although its savepoint does not load.
+
+The normal path: Run calls watch() before it loads, and finish() follows before any file changes. A load that
+raises an exception or crashes in between replaces the program with execve(), so nothing of it remains. The
+second program tries the previous savepoint. If that fails too, the third starts from the first line, with the
+files as the last attempt left them. A rank that fails says so in the launcher's store, and the others follow.
+
+The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
+to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
+
+Two kinds of process cannot replace themselves: one that is killed, as for lack of memory, and a rank that
+torch.multiprocessing has started. They leave a record in the run file, and a later attempt falls back.
+
+A refusal that the user can answer is no failure, and nor is a store that does not answer in time. With --from,
+--dry-run or REITOS_CONTINUE=kept, and on a return from the queue, any failure remains a refusal.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from dataclasses import asdict, dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from reitos.script import Refused, report
+from reitos.script.run_file import PYTHON, RunFile
+from reitos.script.stepping import origin as origins
+from reitos.script.stepping.origin import Origin
+from reitos.wording import losses
+from reitos.wording.messages import from_record, message, to_record
+
+if TYPE_CHECKING:
+    from reitos.autosave.checks.evidence import Gather
+    from reitos.autosave.savepoints import Autosave
+    from reitos.kernel.keeper import Keeper
+    from reitos.script.ranks.meeting import Meeting
+
+VARIABLE = "REITOS_LOAD_FAILURES"  # Failures, as JSON
+SAVEPOINTS_TRIED = 2  # a run keeps so many
+KILLS_MAX = 3  # in a row, while loading; a single one is more likely a preemption
+POLL_S = 0.2
+
+
+@dataclass
+class Failures:
+    """What the earlier programs of this process leave to the present one."""
+
+    count: int = 0
+    why: dict[str, Any] = field(default_factory=dict)  # the first failure's message
+    children: list[int] = field(default_factory=list)  # those of Origin
+    alarm: str = ""  # the key at which the other ranks of the last program learn of a failure
+
+
+def take_failures() -> Failures:
+    """Returns them, and ends the last program's children. Call it before an Origin is created."""
+    text = os.environ.pop(VARIABLE, "")
+    if not text:
+        return Failures()
+    failures = Failures(**json.loads(text))
+    origins.reap_children(failures.children)
+    return failures
+
+
+class Fallback:
+    """For the main thread, except where noted."""
+
+    def __init__(self, keeper: Keeper, file: RunFile) -> None:
+        self._keeper = keeper
+        self._file = file
+        self.is_allowed = False
+        self.origin: Origin | None = None  # None if the process cannot replace itself
+        self.failures = Failures()
+        self._meeting: Meeting | None = None
+        self._is_watching = False
+        self._has_counted = False
+        self._kills = 0  # of earlier attempts
+        keeper.files.rewinding.subscribe(self.finish)
+        keeper.files.rewinding.subscribe(file.confirm_kept)
+
+    # ---- choosing a savepoint ----
+
+    def read_record(self) -> None:
+        """Takes over what earlier attempts have left in the run file."""
+        record = self._file.record
+        self._kills = record.get("unfinished_loads", 0)
+        if self.is_allowed and "load_failure" in record:
+            self.failures = Failures(SAVEPOINTS_TRIED, record["load_failure"])
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether no savepoint is left to try."""
+        return self.failures.count >= SAVEPOINTS_TRIED
+
+    def describe(self) -> list[Any]:
+        """Returns this process's part of the argument of agree()."""
+        return [self.failures.count, self.failures.why, self._kills]
+
+    def agree(self, posts: list[list[Any]]) -> None:
+        """Gives all ranks the same failures. One rank's death ends the others, so only kills of all count."""
+        self.failures.count, self.failures.why, _ = max(posts, key=lambda post: int(post[0]))
+        if self.is_allowed and not self.failures.count and min(kills for *_, kills in posts) >= KILLS_MAX:
+            self.failures = Failures(SAVEPOINTS_TRIED, to_record(message("load-killed", count=KILLS_MAX)))
+
+    def forget(self) -> None:
+        """Call it once the script is about to run, so that ranks that it starts do not inherit a failure."""
+        self.failures = Failures()
+        self._kills = 0
+
+    def admits(self, found: Autosave, gather: Gather) -> bool:
+        """Returns whether to load this savepoint. If not, it calls start_plainly(). All ranks must call it.
+
+        The command takes neither the previous savepoint nor a kept one unasked if that displaces newer work.
+        """
+        from reitos.autosave.checks import newer_work
+        if not self.is_allowed:
+            return True
+        files = self._keeper.files
+        replaced = gather("replaced", [str(self._file.replaced_ns or 0)])
+        if since_ns := max(map(int, replaced)):
+            if paths := newer_work.find_written_since(found.undo_log, files, since_ns, gather):
+                self.start_plainly(message("kept-savepoint-passed", files=newer_work.list_files(paths)))
+                return False
+        if not self.failures.count:
+            return True
+        if newer_work.has_newer_state(found.undo_log, files, gather):
+            self.start_plainly()
+            return False
+        report(message("previous-savepoint-tried", why=from_record(self.failures.why)))
+        return True
+
+    def start_plainly(self, why: str = "") -> None:
+        """Keeps the unfinished run, and says why a new one starts. `why` is by default the first failure."""
+        if self.failures.count:
+            why = from_record(self.failures.why)
+        sentences = [message("savepoint-kept", why=why)]
+        saved = self._file.record.get("python", PYTHON)
+        if saved != PYTHON:
+            sentences.append(message("savepoint-of-other-python", saved=saved, here=PYTHON))
+        self._file.keep_run()
+        report(losses.join(sentences, " "))
+
+    # ---- loading it ----
+
+    def watch(self, meeting: Meeting | None) -> None:
+        """From now on, a crash or a failure of another rank replaces the program."""
+        if not self.is_allowed or self._is_watching:
+            return
+        self._is_watching = True
+        self._meeting = meeting
+        if self.origin is None:
+            return
+        self._prepare(message("load-crashed"))
+        if meeting:
+            self._keeper.host.timer.call_soon(self._poll)
+
+    def count_load(self) -> None:
+        """Records that a load starts, so that a later attempt knows if it was killed."""
+        if self._is_watching:
+            self._has_counted = True
+            self._update(unfinished_loads=self._kills + 1)
+
+    def finish(self) -> None:
+        """Ends the watch, because the savepoint has loaded, is refused, or does not exist."""
+        if not self._is_watching:
+            return
+        self._is_watching = False
+        origins.cancel_restart()
+        if self._has_counted:
+            self._update(unfinished_loads=0)
+
+    def fail(self, why: str) -> None:
+        """Replaces the program, or raises Refused. Returns only if the failure is to remain a refusal."""
+        if not self._is_watching:
+            return
+        if self.origin is None:
+            self._update(load_failure=to_record(why))
+            raise Refused(message("next-attempt-starts-plainly", why=why))
+        self._prepare(why)
+        origins.restart_as_prepared()
+
+    def _prepare(self, why: str) -> None:
+        assert self.origin is not None
+        following = Failures(self.failures.count + 1, self.failures.why or to_record(why),
+                             sorted(self.origin.children), self._meeting.alarm if self._meeting else "")
+        self.origin.prepare_restart({VARIABLE: json.dumps(asdict(following))})
+
+    def _poll(self) -> None:
+        """For the timer's thread, because the main one may be waiting for the rank that has failed."""
+        assert self._meeting
+        with contextlib.suppress(OSError):  # the main thread reports a lost store, and has deadlines
+            if self._is_watching and (why := self._meeting.read_alarm()):
+                self._prepare(from_record(why))
+                origins.restart_as_prepared()
+            if self._is_watching:
+                self._keeper.host.timer.call_later(POLL_S, self._poll)
+
+    def _update(self, **fields: object) -> None:
+        try:
+            with self._keeper.files.unobserved():
+                self._file.note_load(**fields)
+        except OSError as error:
+            report(message("run-file-not-updated", path=self._file.name, why=error))
