@@ -92,7 +92,7 @@ COMMANDS = [
     "kernelspec install --prefix prefix --name proxy --display-name Proxy",
     "sim --synthetic classroom:4 --hosts 1 --gpus 2 --policy on-demand --seed 1 -o json",
     "run a.ipynb -o out.ipynb -p n=1 -t 120 -k python3 --allow-errors", "cluster init h1 --dir keys",
-    "repeat a.ipynb --plan --json", "usage --trace -",
+    "repeat a.ipynb --plan --json", "usage --trace -", "runs -o json", "runs show a.ipynb -o json",
 ]
 
 REQUESTS = """
@@ -152,6 +152,7 @@ POST reitos/api/store/gc {}
 GET reitos/api/devices
 GET reitos/api/stats
 GET reitos/api/overview
+GET reitos/api/runs
 GET reitos/api/savings?days=1
 GET reitos/api/kernels/{kernel}/status
 POST api/kernels/{kernel}/interrupt

@@ -1,7 +1,8 @@
-"""The programs that a release leaves unfinished. See record_jobs.py.
+"""The programs that a release runs. See record_jobs.py.
 
-Each writes its results to out/, takes a savepoint after step 2 and is killed in step 4. Their arithmetic is
-exact, so the results are the same on every CPU. An archive has its own copy of the files and the command.
+Each writes its results to out/ and takes a savepoint after step 2. Those in JOBS are killed in step 4. Their
+arithmetic is exact, so the results are the same on every CPU. An archive has its own copy of the files and
+the command.
 """
 
 import json
@@ -68,6 +69,19 @@ with open(f"out/{name}/held.log", "w") as held:
         cues.step(name, step, kill=4 if name == "killed" else None)
 """
 TRAINING_FILES = {"train.py": TRAIN, "rate.txt": "3\n"}
+# The run is killed once its status says that a rehearsal has loaded its savepoint.
+CHECKED_FILES = {**TRAINING_FILES, "train.py": TRAIN.replace("        cues.step(", """\
+        if step == 4:
+            cues.cue("checks.py", "await_check")
+        cues.step(""")}
+CHECKS = """\
+import os, pathlib, time
+
+def await_check():
+    (status,) = pathlib.Path(os.environ["REITOS_DATA"], "run-status").glob("[!.]*")
+    while b'"checked"' not in status.read_bytes():
+        time.sleep(0.1)
+"""
 STEPS = "set -e\nfor name in first killed last; do\n    python train.py $name\ndone\n"
 
 RANK = """\
@@ -114,4 +128,6 @@ JOBS = {
     "carried": Job(TRAINING_FILES, "python train.py killed", "train.py --resume --mirror ../mirror -- killed"),
     "bucket": Job(TRAINING_FILES, "python train.py killed",
                   "train.py --resume --mirror s3://reitos-test/compat -- killed"),
+    "verdict": Job(CHECKED_FILES, "python train.py killed", "train.py --resume -- killed"),
 }
+FINISHED = Job(TRAINING_FILES, "python train.py whole", "train.py --resume --mirror ../mirror -- whole")

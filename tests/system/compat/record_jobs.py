@@ -1,7 +1,8 @@
-"""Has a released build run the programs of job_cases.py until they are killed. See record_release.py.
+"""Has a released build run the programs of job_cases.py until they finish or are killed. See record_release.py.
 
 Run files and savepoints name absolute paths, so these fixtures too are recorded and tested in PLACE. Beside
-what the release wrote, an archive has job.json, plain Python's results in plain/, and a bucket's objects.
+what the release wrote, an archive has job.json, plain Python's results in plain/, a bucket's objects, and
+the release's list of runs.
 """
 
 import contextlib
@@ -10,7 +11,7 @@ import shutil
 import subprocess
 
 from daemon import REPO
-from job_cases import CUES
+from job_cases import CHECKS, CUES
 from record_files import Installation
 from record_in_place import PLACE
 from s3_server import Bucket
@@ -23,6 +24,7 @@ def install_cues(checkout, stage):
     library = PLACE / "site-packages"
     library.mkdir()
     (library / "cues.py").write_text(CUES.replace("STAGE", repr(f"{stage}/")))
+    (library / "checks.py").write_text(CHECKS)
     for name in "autosave_cues.py", "child_cues.py":
         shutil.copy(checkout / "tests/lib" / name, library)
 
@@ -69,18 +71,29 @@ def run_plainly(reitos, job):
     subprocess.run(job.plain.split(), cwd=PLACE / "plain", env=reitos.env, check=True, timeout=scaled(600))
 
 
-def record_job(checkout, stage, job, env=()):
+def hide_environment(reitos):
+    """Replaces the path of this machine's environment, which tracebacks and warnings name."""
+    real, link = bytes((PLACE / "venv").resolve()), bytes(PLACE / "venv")
+    for notebook in reitos.work.glob("*.out.ipynb"):
+        notebook.write_bytes(notebook.read_bytes().replace(real, link))
+    for status in reitos.data.glob("run-status/*"):  # it has a fixed size
+        content = status.read_bytes()
+        status.write_bytes(content.replace(real, link).ljust(len(content), b"\0"))
+
+
+def record_job(checkout, stage, job, env=(), finishes=False):
     install_cues(checkout, stage)
     with installed_in_place(stage / "build", job.environment) as reitos:
         run_plainly(reitos, job)
         reitos.env.update(env)
         write_files(reitos.work, job.files)
-        killed = reitos.start("run", *job.command.split())
-        output = killed.communicate(timeout=scaled(600))
-        assert killed.returncode and list(range(5)) in take_steps(reitos.work).values(), output
-        for notebook in reitos.work.glob("*.out.ipynb"):  # its outputs name this machine's environment
-            text = notebook.read_text().replace(str((PLACE / "venv").resolve()), str(PLACE / "venv"))
-            notebook.write_text(text)
+        process = reitos.start("run", *job.command.split())
+        output = process.communicate(timeout=scaled(600))
+        assert (process.returncode == 0) == finishes, output
+        assert list(range(6 if finishes else 5)) in take_steps(reitos.work).values(), output
+        wait_until(lambda: not reitos.processes(), "all processes to exit")
+        hide_environment(reitos)
+        (PLACE / "runs.json").write_text(reitos("runs", "-o", "json").out)
     (PLACE / "job.json").write_text(json.dumps(job._asdict(), indent=1))
     for path in PLACE / "data/run", *PLACE.glob(".*"):  # sockets, locks, and the caches of libraries
         shutil.rmtree(path)

@@ -20,7 +20,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 from daemon import REPO, VENV, Daemon  # noqa: E402
 from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
-from job_cases import JOBS  # noqa: E402
+from job_cases import FINISHED, JOBS  # noqa: E402
 from live_notebook import Notebook  # noqa: E402
 from record_adapters import record_adapters  # noqa: E402
 from record_cells import record_carried_cell, record_cells  # noqa: E402
@@ -35,7 +35,7 @@ from waiting import scaled, wait_until  # noqa: E402
 
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/interface.txt"))
 FIXTURES = ("interface", "data", "images", "files", "interrupted", "on-demand", "in-place", "script",
-            "adapters", "cells", "carried-cell", *JOBS)
+            "adapters", "cells", "carried-cell", "result", *JOBS)
 STAGE = Path("/tmp/reitos-compat")
 PRIVATE = [bytes(REPO), bytes(Path.home()) + b"/."]
 HEADERS = ["store/store.h", "store/hash.h", "base/err.h", "base/buf.h"]
@@ -185,6 +185,8 @@ def record(name, checkout, output, s3_server):
                 "cells": lambda: record_cells(checkout, STAGE, ReleasedDaemon),
                 "carried-cell": lambda: record_carried_cell(checkout, STAGE, ReleasedDaemon),
                 **dict.fromkeys(JOBS, lambda: record_job(checkout, STAGE, JOBS[name])),
+                "verdict": lambda: record_job(checkout, STAGE, JOBS[name], {"REITOS_STATE_AUTOSAVE": "30"}),
+                "result": lambda: record_job(checkout, STAGE, FINISHED, finishes=True),
                 "bucket": lambda: record_bucket(checkout, STAGE, JOBS[name], s3_server)}
     movable = {"images": lambda: record_images(checkout, STAGE, folder, is_private),
                "files": lambda: record_files(checkout, STAGE, folder),

@@ -1,4 +1,4 @@
-"""A release's steps, ranks, carried files and bucket continue to plain Python's results. See record_jobs.py."""
+"""A release's steps, ranks, carried files, buckets, results and verdicts are used. See record_jobs.py."""
 
 import json
 import shutil
@@ -8,7 +8,7 @@ from daemon import BUILD
 from job_cases import Job
 from record_in_place import PLACE, extracted_in_place
 from record_jobs import BUCKET_PATH, installed_in_place, take_steps, write_files
-from released_data import results_in, with_archives
+from released_data import results_in, with_archives, without_new_fields
 from s3_server import Bucket
 from waiting import scaled
 
@@ -79,6 +79,27 @@ def test_ranks_are_deleted_with_their_parent(reitos):
 @with_archives("carried")
 def test_script_gets_its_files_on_a_new_machine(reitos):
     replace_machine(reitos)
+    assert_continues(reitos, killed=REMAINING)
+
+
+@with_archives("result")
+def test_finished_run_returns_its_files_on_a_new_machine(reitos):
+    replace_machine(reitos)
+    returned = reitos("run", *reitos.job.command.split())
+    assert "does not run again" in returned.err
+    assert results_in(reitos.work / "out") == results_in(PLACE / "plain/out"), returned.err
+
+
+@with_archives("verdict")
+def test_verdict_and_status_are_listed_and_the_run_continues(reitos):
+    (verdict,) = reitos.data.glob("protection/*")
+    for path in verdict, *reitos.data.glob("run-status/*"):  # they expire, and the fixture grows older
+        path.touch()
+    (released,) = json.loads((PLACE / "runs.json").read_text())["runs"]
+    (listed,) = reitos.json("runs")["runs"]
+    assert released["protection"]["state"] == "checked"
+    released["state"] = "unknown"  # only the machine that ran it can know that it was killed
+    assert without_new_fields(listed, released) == released
     assert_continues(reitos, killed=REMAINING)
 
 
