@@ -1,7 +1,7 @@
 """Draws CI's share of the costly tests, and marks the others extended.
 
-tests/costs.tsv lists the costly tests with their CPU seconds, and tests/shares.txt says how much of each file's
-listed time CI spends. A test that either table lacks stays in CI, so a new or renamed test is never left out.
+tests/costs.tsv gives costly tests a weight in CPU seconds, and tests/shares.txt says how much of each file's
+weight CI runs. A test without a weight or a share stays in CI, so a new or renamed test is never left out.
 
 The draw depends only on the tables, the seed and the tests of one file. All workers and stages that collect
 that file therefore agree, and each test runs either in CI or in an extended stage.
@@ -22,9 +22,15 @@ def read_rows(path):
     return {name: float(number) for number, name in rows}
 
 
+def read_weights(path):
+    """Returns the weights in tests/costs.tsv, keyed by the tests that have one."""
+    rows = [line.split("\t") for line in path.read_text().splitlines() if not line.startswith("#")]
+    return {test: float(weight) for _, weight, test in rows if weight != "-"}
+
+
 class CiShare:
     def __init__(self, folder, seed):
-        self.costs = read_rows(folder / "costs.tsv")
+        self.costs = read_weights(folder / "costs.tsv")
         self.shares = read_rows(folder / "shares.txt")
         self.seed = seed
 

@@ -7,7 +7,7 @@ import sys
 from fnmatch import fnmatchcase
 
 import pytest
-from ci_share import CiShare, read_rows
+from ci_share import CiShare, read_rows, read_weights
 from daemon import REPO
 from waiting import DEADLINE
 
@@ -24,6 +24,7 @@ LAUNCHERS = {
 }
 VARIATIONS = [f"a.py::test_many[{number}]" for number in range(19)]
 SINGLE = "a.py::test_single"
+UNWEIGHTED = "a.py::test_recorded_later"
 
 
 def collect(seed, *options):
@@ -40,7 +41,8 @@ def frameworks_of(tests):
 
 
 def make_share(folder, table, seed="1"):
-    (folder / "costs.tsv").write_text("".join(f"2.0\t{test}\n" for test in [*VARIATIONS, SINGLE]))
+    rows = [f"-\t2.0\t{test}\n" for test in [*VARIATIONS, SINGLE]]
+    (folder / "costs.tsv").write_text("".join(rows) + f"90.0\t-\t{UNWEIGHTED}\n")
     (folder / "shares.txt").write_text(table)
     return CiShare(folder, seed)
 
@@ -66,13 +68,13 @@ def test_the_seed_decides_which_variations_fill_the_share(tmp_path):
 
 def test_new_tests_protected_tests_and_one_of_each_file_stay(tmp_path):
     share = make_share(tmp_path, "100 *single\n0 a.py")
-    assert set(share.left_out([*VARIATIONS, SINGLE, "a.py::test_new"])) == set(VARIATIONS)
+    assert set(share.left_out([*VARIATIONS, SINGLE, UNWEIGHTED, "a.py::test_new"])) == set(VARIATIONS)
     assert len(share.left_out(VARIATIONS)) == len(VARIATIONS) - 1
 
 
 def test_every_row_of_the_shares_names_a_test_file():
     files = subprocess.check_output(["git", "ls-files", "*/test_*.py"], cwd=REPO, text=True, timeout=DEADLINE)
-    names = [*files.splitlines(), *read_rows(REPO / "tests/costs.tsv")]
+    names = [*files.splitlines(), *read_weights(REPO / "tests/costs.tsv")]
     for pattern, percent in read_rows(REPO / "tests/shares.txt").items():
         assert 0 <= percent <= 100
         assert any(fnmatchcase(name, pattern + "*") for name in names), pattern
