@@ -177,6 +177,20 @@ if step == 3:
     assert (cli.work / "log").read_text() == "xxx"
 
 
+def test_a_variable_keeps_the_descriptor_of_the_new_import(cli):
+    """The number differs, because the first process has opened other files before."""
+    (cli.work / "project.py").write_text(HEAD + "FD = os.open('log', os.O_RDWR | os.O_CREAT | os.O_TRUNC)")
+    script = LOOP.format(body="os.write(project.FD, b'%d' % step)").replace("import project", """\
+import os
+others = [os.open('.', os.O_RDONLY) for _ in range(30)]
+import project
+list(map(os.close, others))""")
+    (cli.work / "train.py").write_text(script)
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "0123"
+
+
 def test_a_module_is_imported_in_the_folder_of_its_first_import(cli):
     (cli.work / "data").mkdir()
     kill_script(cli, "os.makedirs('out', exist_ok=True)\n"

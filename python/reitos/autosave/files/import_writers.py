@@ -48,7 +48,7 @@ def descriptors_of(reopened: Iterable[Reopened]) -> set[int]:
 
 
 def _open_at_end(path: str, flags: int, placed: set[int]) -> int:
-    """Returns a new descriptor. A plain writer shares the position of one in `placed` that has the same file."""
+    """Returns a new descriptor. A plain writer shares the position of one in `placed` with the same file."""
     if flags == os.O_WRONLY:
         for other, other_path in events.writable_descriptors():
             if other in placed and other_path == path:

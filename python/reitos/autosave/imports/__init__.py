@@ -38,7 +38,7 @@ def _is_diverted(name: str) -> bool:
 def _execute(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
     from reitos.autosave.imports import session
     name = module.__name__
-    with repeated_imports.restoring():
+    with repeated_imports.restoring(is_lazy=True):
         session.current().run(execute, module)
     repeated_imports.note_imported(name)
 

@@ -8,6 +8,7 @@ time and in any other thread or process. A library is imported with the plain fu
 from __future__ import annotations
 
 import contextlib
+import dis
 import functools
 import os
 import sys
@@ -21,6 +22,7 @@ from reitos.autosave.imports.view import View
 from reitos.autosave.setup import file_calls
 from reitos.autosave.setup.file_calls import FileCalls, Function
 from reitos.patches.patching import Patch
+from reitos.state.process import repeated_imports
 
 SESSION = "reitos.autosave.imports.session"  # its frames lie just outside those of the imported module
 ENGINE = "reitos.autosave.", "reitos.carry.", "reitos.state.daemon.", "reitos.state.saving."
@@ -59,6 +61,14 @@ def _is_engine(frame: FrameType | None) -> bool:
     return False
 
 
+def _note_descriptor(fd: int, caller: FrameType) -> None:
+    """Records the module's variable to which the caller assigns the result of os.open(), if there is one."""
+    is_top_level = caller.f_code.co_name == "<module>"
+    following = next(each for each in dis.get_instructions(caller.f_code) if each.offset > caller.f_lasti)
+    if following.opname == "STORE_GLOBAL" or is_top_level and following.opname == "STORE_NAME":
+        repeated_imports.keep_descriptor(caller.f_globals, following.argval, fd)
+
+
 class Switch:
     """Stands for a function. Unlike a Python function, and like a built-in one, it does not become a method."""
 
@@ -74,7 +84,10 @@ class Switch:
         calls = _active.calls
         if calls is None or calls.pid != os.getpid() or _is_engine(sys._getframe(1)):
             return self.__wrapped__(*args, **named)
-        return calls.call(self.__wrapped__, args, named)
+        result = calls.call(self.__wrapped__, args, named)
+        if type(result) is int and self.__name__ == "open":
+            _note_descriptor(result, sys._getframe(1))
+        return result
 
     def __eq__(self, other: object) -> bool:  # for `os.stat in os.supports_dir_fd`
         return other is self or other is self.__wrapped__

@@ -1,9 +1,9 @@
 """Decides which of the programs that a repeated import starts are really run.
 
 No view can divert a program, and the first import has run it already. So a program is skipped, and appears to
-succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output, leaves it
-running, or lacks a file that the command mentions. Even then, it is skipped if its command or script is seen to
-change an existing file. The folders of a skipped `mkdir` are made. A program whose output is read, and that
+succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output, leaves
+it running, or lacks a file that the command mentions. Even then, it is skipped if its command or script is seen
+to change an existing file. The folders of a skipped `mkdir` are made. A program whose output is read, and that
 changes files in another way, does so again.
 """
 

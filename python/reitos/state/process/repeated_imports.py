@@ -11,6 +11,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 
 class _Restores(threading.local):
@@ -25,6 +26,7 @@ _restores = _Restores()
 saved_sums: dict[str, int | None] = {}  # of the user's modules in the restored state; see modules.sums()
 _awaited: set[str] = set()  # the modules of that state that this process has not imported yet
 _folders: dict[str, str] = {}  # by module: the working directory at its first import
+_descriptors: list[tuple[dict[str, Any], str, int, str]] = []  # a module's variable, its number, and the file
 _restored_folders: set[str] = set()  # the modules for which a saved state has given that
 
 
@@ -92,6 +94,28 @@ def in_first_folder(name: str) -> Iterator[None]:
         os.close(here)
 
 
+def _file_of(fd: int) -> str:
+    """Returns an empty string if the descriptor is closed."""
+    try:
+        return os.readlink(f"/proc/self/fd/{fd}")
+    except OSError:
+        return ""
+
+
+def keep_descriptor(namespace: dict[str, Any], variable: str, fd: int) -> None:
+    """Keeps restores from giving the variable its saved number, which meant a file only in another process."""
+    _descriptors.append((namespace, variable, fd, _file_of(fd)))
+
+
+def _put_descriptors_back() -> None:
+    for namespace, variable, fd, first_file in _descriptors:
+        file = _file_of(fd)
+        is_same = bool(file) and first_file.endswith(file)  # it was a copy, below a scratch folder
+        saved = namespace.get(variable)
+        if is_same and type(saved) is int and saved >= 0:
+            namespace[variable] = fd
+
+
 def call_at_end(function: Callable[[], None]) -> None:
     """Calls `function` when this thread's restore has given the modules their saved variables."""
     assert _restores.depth > 0
@@ -99,8 +123,11 @@ def call_at_end(function: Callable[[], None]) -> None:
 
 
 @contextlib.contextmanager
-def restoring() -> Iterator[None]:
-    """Surrounds a restore, or a part of one. It may be nested."""
+def restoring(is_lazy: bool = False) -> Iterator[None]:
+    """Surrounds a restore, or a part of one. It may be nested.
+
+    is_lazy: it loads something on demand, and the program may have assigned its modules' variables since.
+    """
     _restores.depth += 1
     try:
         yield
@@ -108,3 +135,5 @@ def restoring() -> Iterator[None]:
         _restores.depth -= 1
         while not _restores.depth and _restores.at_end:
             _restores.at_end.pop()()
+        if not _restores.depth and not is_lazy:
+            _put_descriptors_back()

@@ -160,7 +160,7 @@ def new_namespace() -> dict[str, Any]:
     return {"__name__": "__main__", "__builtins__": builtins}
 
 
-@repeated_imports.restoring()
+@repeated_imports.restoring(is_lazy=True)
 def extract(image: Sequence[int], names: Sequence[str], namespace: dict[str, Any], folder: str | None = None,
             only_locals: bool = False) -> Extracted:
     """`image`: its descriptor and those of its packs. `namespace`, from new_namespace(), gets the globals.
@@ -191,7 +191,7 @@ def _add_unbound(extraction: _Extraction, first: list[str]) -> bool:
     return bool(unbound)
 
 
-@repeated_imports.restoring()
+@repeated_imports.restoring(is_lazy=True)
 def extract_locals(image: Sequence[int], names: Sequence[str], namespace: dict[str, Any],
                    notes: list[str]) -> dict[str, Any]:
     """For a savepoint of this notebook, whose code reads the live `namespace`."""

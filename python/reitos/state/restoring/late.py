@@ -172,7 +172,7 @@ class Late:
         with self.lock:
             try:
                 self.makers.add(me)
-                with repeated_imports.restoring():
+                with repeated_imports.restoring(is_lazy=self.made is not None):
                     yield
                 if not self.left and self.held:
                     self.finish()
