@@ -2,6 +2,8 @@
 
 Each cell adds its execution count to the list `work`. After a fault, check_promises() compares that list with
 the crash's error, `reitos runs`, the notice of the restore and `%reitos status`. Cell [1] is always durable.
+
+After a kill between two cells, the next process runs the rest of the queue. The long cell then fails at once.
 """
 
 import json
@@ -16,8 +18,9 @@ from waiting import DEADLINE, code_setting_timers, wait_until
 
 INTERVAL_S = 0.3  # for REITOS_STATE_AUTOSAVE
 PRELUDE = """import ctypes, os, time, numpy as np
-work, x, pids = [1], np.zeros(500_000), []
+work, x, pids, first_pid = [1], np.zeros(500_000), [], os.getpid()
 def enter():
+    assert os.getpid() == first_pid
     os.close(os.open('.cache/entered', os.O_CREAT))
 def step():
     pids.append(os.getpid()); time.sleep(0.01)
@@ -26,16 +29,17 @@ def iterate():
     for index in range(10 ** 6):
         if step(): break
 def block():
-    list(iter(lambda: ctypes.PyDLL(None).pause(), None))
+    list(iter(lambda: ctypes.CDLL(None).pause(), None))
 hidden = [iterate, block]
 print(os.getpid())"""
 SET_UP = {"small": "rate = 0.1", "large": "x += 1", "large-call": "np.add(x, 1, out=x)"}
-# The code of the last two does not show that they are long. block() holds the GIL.
+# The code of the last two does not show that they are long.
 LONG = {"loop": "for index in range(10 ** 6):\n    if step(): break", "function": "iterate()",
         "sleep": "time.sleep(10 ** 6)", "hidden-loop": "hidden[0]()", "native": "hidden[1]()"}
 FORESEEN = "loop", "function", "sleep"
 WITH_SAVEPOINTS = "loop", "function", "hidden-loop"
 FAULTS = "kill_kernel", "kill_then_restart", "kill_kernel_and_daemon", "lose_machine"
+UNSAVED = "CELLS (?:were not saved|was not saved|did not finish, and the variables)"
 
 
 def named_cells(pattern, text):
@@ -62,6 +66,7 @@ class Session:
         self.requests = {}  # by execution count
         self.messages = []
         self.is_end_recorded = True
+        self.kernel_log = ""  # it has each notice, also one that the client has missed
 
     # ---- cells and events ----
 
@@ -100,6 +105,7 @@ class Session:
 
     def kill_then_restart(self):
         self.kill_kernel()
+        self.kernel_log = self.nb.file("stderr.log").read_text()
         assert self.daemon.stop() == 0
 
     def kill_kernel_and_daemon(self):
@@ -126,11 +132,18 @@ class Session:
         assert values == [sum(self.kinds.get(count, "").startswith("large") for count in work)]
         return work, self.nb.shown(result)
 
+    def _ask_status(self):
+        result = self.nb.c.execute("%reitos status")
+        if result.status == "aborted":  # it was queued behind a cell that has failed
+            result = self.nb.run("%reitos status")
+        return result.text.strip()
+
     def check_promises(self):
         """Starts the server if it has ended, and asserts the rules. Returns the missing set-up cells."""
         is_stopped = self.daemon.process.poll() is not None
         if not is_stopped:  # once the kernel is back, the store has all that the last process had sent
-            self.status = self.nb.text("%reitos status")
+            self.status = self._ask_status()
+            self.kernel_log = self.nb.file("stderr.log").read_text()
         run = json.loads(self.runs("show", self.nb.name, "--json"))
         self.table = self.runs()
         if is_stopped:
@@ -140,9 +153,13 @@ class Session:
         self.error = "".join(message["content"]["evalue"] for message in self.messages
                              if message["header"]["msg_type"] == "error")
         print(f"work is {work}", self.error, self.table, self.status, sep="\n")
-        assert work == list(range(1, len(work) + 1)) and self.long_count not in work
         missing = [count for count in self.kinds if count not in work]
+        if self.long_count in work:
+            assert not (self.cues / "entered").exists()
+            assert named_cells(UNSAVED, self.kernel_log) == missing
+            return missing
 
+        assert work == list(range(1, len(work) + 1))
         assert set(named_cells("lack the results of CELLS", self.error)) <= set(missing)
         assert "before this cell" not in self.error or not missing
         if listed := run["unsaved_cells"]:
@@ -155,17 +172,18 @@ class Session:
 
     def _check_notice(self, work):
         """`%reitos status` repeats the notice until another cell has been saved."""
-        started = [message["content"]["execution_count"] for message in self.messages
-                   if message["header"]["msg_type"] == "execute_input"]
-        named = named_cells("CELLS (?:were not saved|was not saved|did not finish, and the variables)",
-                            self.status)
+        ran = {message["content"]["execution_count"] for message in self.messages
+               if message["header"]["msg_type"] == "execute_reply" and message["content"]["status"] == "ok"}
+        if (self.cues / "entered").exists():
+            ran.add(self.long_count)
+        named = named_cells(UNSAVED, self.status)
         assert not named or named[0] == work[-1] + 1, "the variables are not from where the notice says"
         assert not (named and self.status.startswith("All "))
         unknown = re.search(r"Any cell that ran after \[(\d+)\]", self.status)
         if unknown:
             assert not self.is_end_recorded and int(unknown[1]) == max(work + named)
         else:
-            assert set(started) <= {*work, *named}, "a cell whose results are missing is not named"
+            assert ran <= {*work, *named}, "a cell whose results are missing is not named"
 
     def _check_continuing(self, run):
         savepoint = next(each for each in run["savepoints"] if each["version"] == run["version"])

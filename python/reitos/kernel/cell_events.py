@@ -57,9 +57,8 @@ class SaveScheduler:
         self._changes.foreign.clear()
         self._background.restart()
 
-    def before_request(self, request: dict[str, Any]) -> None:
+    def before_request(self, request: dict[str, Any], outlook: Outlook) -> None:
         """Saves the earlier cells, unless their save can wait for the request that is about to run."""
-        outlook = self._saver.predict(str((request.get("content") or {}).get("code", "")))
         with self._cells.unfinished():  # IPython 9 has counted the cell already, which would hide its loss
             self._saver.before_request(can_share_save(request), outlook)
             if outlook is Outlook.LONG:
@@ -120,8 +119,11 @@ class RequestEvents:
             self._saver.state.note_code(None)
         self._cells.busy = self._cells.silent = True
         request = self._kernel.get_parent("shell")
-        self._scheduler.before_request(request)
         request_id = (request.get("header") or {}).get("msg_id", "-")
+        outlook = self._saver.predict(str((request.get("content") or {}).get("code", "")))
+        if outlook is Outlook.LONG:  # after a crash in this save, the cell must not run on older variables
+            self._mark.set_request(request_id)
+        self._scheduler.before_request(request, outlook)
         self._mark.set_request(request_id)
         self._status_file.record_request(request_id)
 

@@ -27,6 +27,11 @@ class Tokenizer:
         while time.thread_time() < end: pass
         return Tokenizer, ()
 """
+CRASHING_LIBRARY = """import os
+class Bomb:
+    def __reduce__(self):
+        os.kill(os.getpid(), 9)
+"""
 
 
 @pytest.fixture
@@ -83,6 +88,15 @@ def test_an_object_that_is_slow_to_save_does_not_wait_behind_a_long_cell(server)
     nb.kill(pid)
     nb.collect(request)
     assert nb.text("print(trainer['rate'])") == "0.1"
+
+
+def test_a_long_cell_does_not_run_after_a_crash_in_the_save_before_it(server):
+    Path(server.root, "bombs.py").write_text(CRASHING_LIBRARY)
+    session = Session(server, "a", [], "sleep", precaution_s=0)
+    session.nb.run(f"x += 1; os.sys.path.append({server.root!r})")
+    session.nb.run("import bombs; bomb = bombs.Bomb()")
+    reply = session.nb.run("for epoch in range(3): x += 1", status="error").reply
+    assert reply["ename"] == "KernelDied" and "lack the results of cell" in reply["evalue"]
 
 
 def test_status_does_not_say_all_while_a_variable_has_not_returned(server):

@@ -236,7 +236,8 @@ class Restored:
 
     def has_own_advice(self):
         """A note is more specific, unless it is about placeholders in other variables."""
-        return any(losses.PARTIAL not in losses.variables_of(note) for note in self.notes)
+        notes = [note for note in self.notes if losses.code_of(note) != "later-cells-unknown"]
+        return any(losses.PARTIAL not in losses.variables_of(note) for note in notes)
 
     def rebuildable(self):
         # A secret has its own advice, and no cell recomputes an entry such as "library state ...".
