@@ -1,4 +1,4 @@
-"""A notebook whose set-up cells run back to back before a long cell, and the rules for what REITOS says of them.
+"""A notebook whose set-up cells run back to back before a long cell, and rules for what is said of them.
 
 Each cell adds its execution count to the list `work`. After a fault, check_promises() compares that list with
 the crash's error, `reitos runs`, the notice of the restore and `%reitos status`. Cell [1] is always durable.

@@ -79,8 +79,8 @@ def test_an_object_that_is_slow_to_save_does_not_wait_behind_a_long_cell(server)
     Path(server.root, "tokens.py").write_text(SLOW_LIBRARY)
     nb = Notebook(server)
     pid = nb.pid()
-    timers = code_setting_timers(slow_reducer_s=0.01, slow_reducer_max_s=600, check_delay_s=600, slow_save_s=600,
-                                 save_budget_s=600)
+    timers = code_setting_timers(slow_reducer_s=0.01, slow_reducer_max_s=600, check_delay_s=600,
+                                 slow_save_s=600, save_budget_s=600)
     nb.run(f"{timers}\nimport tokens\ntrainer = {{'tokenizer': tokens.Tokenizer()}}")
     nb.run("trainer['rate'] = 0.1")
     request, _ = nb.start_blocked()

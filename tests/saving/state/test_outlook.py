@@ -25,7 +25,7 @@ LINE, CELL = "get_ipython().run_line_magic", "get_ipython().run_cell_magic"  # a
 CELLS = {
     Outlook.QUICK: ["x += 1", "rows[0]", "print(len(rows))", "rows.append(2)", "import os", "not Python at all",
                     "def f():\n    while True: pass", "class A:\n    def f(self): self.fit()"],
-    Outlook.UNKNOWN: ["frame.head()", "squares()", "coach.describe()", "a @ b", f"{LINE}('matplotlib', 'inline')",
+    Outlook.UNKNOWN: ["frame.head()", "squares()", "coach.describe()", "a @ b", f"{LINE}('env', 'A=1')",
                       "train_test_split(x)", "for row in rows: print(row)", "[row for row in rows]"],
     Outlook.LONG: ["trainer.train()", "h = model.fit(x)", "time.sleep(9)", "while x: pass", "experiment()",
                    "for i in range(9): w -= 1", "for b in loader: model(b)", "coach.go()", "await job",

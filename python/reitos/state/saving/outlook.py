@@ -154,7 +154,7 @@ class Forecaster:
 
     def note_run(self, source: str, seconds: float, succeeded: bool) -> None:
         key = hash(source)
-        if key not in self._seconds:  # a new or edited cell may give the others more work, as with `epochs = 90`
+        if key not in self._seconds:  # a new or edited cell may give others more work, as with `epochs = 90`
             self._repeatable.clear()
             if len(self._seconds) >= SOURCES_MAX:
                 self._seconds.clear()
