@@ -30,6 +30,7 @@ KEPT_MAX = 32 << 20
 ENTRY_BYTES = 400
 TREE_BYTES_PER_CODE_BYTE = 100
 RECENT = 8  # compilations
+DEFINITIONS = ast.Lambda, ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef
 # They compile files, cells, or methods that no savepoint can be taken in.
 IGNORED_CALLERS = {"_frozen_importlib", "importlib", "zipimport", "codeop", "IPython", "reitos", "ast",
                    "collections", "dataclasses"}
@@ -52,8 +53,22 @@ class Entry(weakref.ref[types.CodeType]):
     size: int
 
 
+class RecentTree:
+    """A syntax tree that was compiled. It is searched once, however often the program calls exec()."""
+
+    def __init__(self, tree: ast.AST) -> None:
+        self.tree = tree
+        self._names: set[str] | None = None
+
+    def defines(self, name: str) -> bool:
+        if self._names is None:
+            self._names = {"lambda" if isinstance(node, ast.Lambda) else node.name
+                           for node in ast.walk(self.tree) if isinstance(node, DEFINITIONS)}
+        return name in self._names
+
+
 _entries: dict[int, Entry] = {}  # by id(), because code objects compare by value
-_recent: collections.deque[tuple[str | None, str | ast.AST]] = collections.deque(maxlen=RECENT)
+_recent: collections.deque[tuple[str | None, str | RecentTree]] = collections.deque(maxlen=RECENT)
 _kept = 0
 # Functions whose code was assigned -> the code that imports give them, if other packages have replaced that.
 reassigned: weakref.WeakKeyDictionary[types.FunctionType, types.CodeType | None] = weakref.WeakKeyDictionary()
@@ -78,12 +93,6 @@ def is_made_after_import(function: types.FunctionType) -> bool:
     return origin is not None and not origin.is_from_import and function not in reassigned
 
 
-def _defines(tree: ast.AST, name: str) -> bool:
-    if name == "lambda":
-        return any(isinstance(node, ast.Lambda) for node in ast.walk(tree))
-    return any(getattr(node, "name", None) == name for node in ast.walk(tree))
-
-
 def recent_sources(code: types.CodeType) -> Iterator[str | ast.AST]:
     """Those that `code` may have been compiled from, the newest first. A tree has no file name."""
     name = code.co_name.strip("<>")
@@ -91,8 +100,8 @@ def recent_sources(code: types.CodeType) -> Iterator[str | ast.AST]:
         if isinstance(source, str):
             if file == code.co_filename and name in source:
                 yield source
-        elif _defines(source, name):
-            yield source
+        elif source.defines(name):
+            yield source.tree
 
 
 def keep(functions: list[types.CodeType], source: str | ast.AST, is_from_import: bool,
@@ -135,7 +144,7 @@ def _on_event(caller: types.FrameType, subject: object, file: object = None) -> 
         elif type(subject) is types.FunctionType:
             _on_assignment(subject, caller)
         elif isinstance(subject, ast.AST):
-            _recent.append((None, subject))
+            _recent.append((None, RecentTree(subject)))
         elif type(subject) is bytes and len(subject) <= TEXT_MAX:
             _recent.append((str(file), subject.decode("utf-8-sig", "replace")))
 
