@@ -1,5 +1,6 @@
 """Fixtures for whole-daemon tests: `daemon` (one per test file) and `daemon_factory`. pytest.ini loads it."""
 
+import gc
 import os
 import sys
 from pathlib import Path
@@ -24,8 +25,8 @@ os.environ["REITOS_CONTAINER_NOTICE"] = "off"  # they may run in a container
 os.environ.setdefault("REITOS_ZYGOTE_WAIT", "1")  # whether a kernel is forked must not depend on timing
 os.environ["SHELL"] = "/bin/bash"  # terminals must not depend on the login shell of whoever runs the tests
 
-CLUSTER_TESTS = Path(__file__).parents[1] / "clusters"
-KUBERNETES_TESTS = Path(__file__).parents[1] / "system/kubernetes"
+CLUSTER_TESTS = "tests/clusters/"
+KUBERNETES_TESTS = "tests/system/kubernetes/"
 LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlines())
 
 
@@ -53,6 +54,17 @@ def pytest_configure(config):
         config.pluginmanager.register(Ledger(config, path, stage, commit))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Spares the garbage collector the objects of all test modules, which stay until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 def pytest_sessionfinish(session):
     config = session.config
     if not config.getoption("--require-tests") or hasattr(config, "workerinput"):
@@ -67,11 +79,11 @@ def pytest_sessionfinish(session):
 def pytest_collection_modifyitems(config, items):
     """Cluster tests are serial: a node that is starved of CPU looks like a failed one."""
     for item in items:
-        if CLUSTER_TESTS in item.path.parents:
+        if item.nodeid.startswith(CLUSTER_TESTS):
             item.add_marker(pytest.mark.multinode)
         if item.get_closest_marker("multinode"):
             item.add_marker(pytest.mark.serial)
-        if KUBERNETES_TESTS in item.path.parents:  # the first one also waits for the wheel and the image
+        if item.nodeid.startswith(KUBERNETES_TESTS):  # the first one also waits for the wheel and the image
             for marker in pytest.mark.kubernetes, pytest.mark.extended, pytest.mark.timeout(1800):
                 item.add_marker(marker)
         if LIGHT_TESTS & {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]}:
