@@ -28,7 +28,8 @@ class Fragile(dict):
 def rebuild(step):
     cue = Path(".cache/load")
     failure, *conditions = cue.read_text().split(" ") if cue.exists() else [""]
-    present = str(step), os.environ.get("RANK")
+    ranks = [os.environ[name] for name in ("RANK", "LOCAL_RANK", "SLURM_PROCID") if name in os.environ]
+    present = str(step), *ranks[:1]
     if failure and all(wanted in ("*", actual) for wanted, actual in zip(conditions, present, strict=False)):
         os.environ["HALF_LOADED"] = "1"
         FAILURES[failure]()

@@ -167,7 +167,7 @@ class Fallback:
         self._is_watching = False
         origins.cancel_restart()
         if self._has_counted:
-            self._update(unfinished_loads=0)
+            self._update(unfinished_loads=None)
 
     def fail(self, why: str) -> None:
         """Replaces the program, or raises Refused. Returns only if the failure is to remain a refusal."""

@@ -134,9 +134,12 @@ class RunFile:
         self._write()
 
     def note_load(self, **fields: object) -> None:
-        """Stores fields about an attempt to load, without confirming try_kept(). Raises OSError."""
-        record = self._replacement or self._record
-        record.update(fields)
+        """Stores fields about an attempt to load, or removes those that are None. Raises OSError."""
+        record = self._replacement or self._record  # try_kept() stays unconfirmed
+        for name, value in fields.items():
+            record.pop(name, None)
+            if value is not None:
+                record[name] = value
         self._write()
 
     def has_same_command(self, script: Script) -> bool:
@@ -213,10 +216,12 @@ class RunFile:
     def _write(self) -> None:
         """Padded, so that one write replaces all of the old record."""
         record = self._replacement or self._record
-        data = json.dumps(record).encode().ljust(os.fstat(self._fd).st_size - 1) + b"\n"
+        line = json.dumps(record).encode() + b"\n"
+        data = line.ljust(os.fstat(self._fd).st_size)
         if os.pwrite(self._fd, data, 0) != len(data):
             raise OSError(f"{self.name} could not be written completely")
         os.fsync(self._fd)
+        os.ftruncate(self._fd, len(line))  # a refused attempt leaves the file as it was
 
     def remove(self) -> None:
         with contextlib.suppress(FileNotFoundError):

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 
+import fragile
 import pytest
 from cli import BUILD, PYTHON
 from rank_jobs import DDP, RANK_FROM_TASK
@@ -139,6 +140,18 @@ def test_the_innermost_launcher_counts(monkeypatch, variables, expected):
     monkeypatch.setattr(os, "environ", dict(variables))
     task = tasks.find()
     assert (task and (task.launcher, task.rank, task.size, task.local_rank)) == expected
+
+
+@pytest.mark.extended
+def test_all_tasks_start_again_if_one_cannot_load(job, shell):
+    fragile.install(job.home / "site-packages")
+    (job.work / "count.py").write_text("import fragile\nthing = fragile.Fragile()" + COUNT)
+    command = "reitos run --resume -- ./srun bash task.sh"
+    stop_at_step_2(job, shell, command)
+    fragile.set_failure(job.work, "segfault * 0")
+    done = shell(command)
+    assert done.returncode == 0 and {"0:0", "1:0"} <= set(done.out.split())
+    assert sum("REITOS_CONTINUE=kept" in line for line in done.notices) == 1
 
 
 def test_the_store_admits_only_its_own_attempt():

@@ -240,11 +240,11 @@ def test_missing_package_is_named_and_the_run_waits_for_it(rent, tmp_path):
     machine.replace()
     shutil.rmtree(tmp_path / "site-packages/py_dotted-1.0.dist-info")
     (tmp_path / "site-packages/dotted.py").unlink()
-    said = machine(*command, rc=2).err
+    said = machine(*command, rc=1).err
     assert "py_dotted 1.0 (here: missing)" in said and " py_dotted==1.0`" in said, said
     machine.await_exit()
     machine.replace()  # nor has the failed attempt harmed the mirror
-    machine(*command, rc=2)
+    machine(*command, rc=1)
     install(tmp_path, "1.1")
     done = machine(*command)
     assert done.err.index("py_dotted 1.0 (here: 1.1)") < done.err.index("Continuing"), done.err

@@ -58,5 +58,8 @@ def test_result_is_that_of_plain_python_or_nothing_changes(request, tmp_path, wr
     if run.returncode == 0:
         assert without_kept_copies(tree(machine.work)) == expected, said
         return
+    if (writer, edit) == ("held", "empty"):  # the savepoint cannot load, and plain Python fails here too
+        assert "Starting from the beginning" in said and "FileExistsError" in said, said
+        return
     assert edit in HARMFUL and run.returncode == 2 and "out/a" in said, said
     assert tree(machine.work) == edited
