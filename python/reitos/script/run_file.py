@@ -141,6 +141,8 @@ class RunFile:
             if value is not None:
                 record[name] = value
         self._write()
+        # A refused attempt leaves the file as it was. Only here, since the undo log must not observe the call.
+        os.ftruncate(self._fd, len(json.dumps(record)) + 1)
 
     def has_same_command(self, script: Script) -> bool:
         """Returns whether the unfinished run had this script's arguments and working folder."""
@@ -216,12 +218,10 @@ class RunFile:
     def _write(self) -> None:
         """Padded, so that one write replaces all of the old record."""
         record = self._replacement or self._record
-        line = json.dumps(record).encode() + b"\n"
-        data = line.ljust(os.fstat(self._fd).st_size)
+        data = (json.dumps(record).encode() + b"\n").ljust(os.fstat(self._fd).st_size)
         if os.pwrite(self._fd, data, 0) != len(data):
             raise OSError(f"{self.name} could not be written completely")
         os.fsync(self._fd)
-        os.ftruncate(self._fd, len(line))  # a refused attempt leaves the file as it was
 
     def remove(self) -> None:
         with contextlib.suppress(FileNotFoundError):
