@@ -40,7 +40,7 @@ class AsideLab:
         packages = folder / "site-packages"
         packages.mkdir()
         shutil.copy(Path(__file__).with_name("aside_cues.py"), packages)
-        env = {"REITOS_PROTECTION_CHECKS": "on", "REITOS_TEST_CUES": str(self.cues),
+        env = {"REITOS_TEST_CUES": str(self.cues),
                "REITOS_STATE_AUTOSAVE": "0.5", "PYTHONPATH": f"{packages}:{folder}"}
         self.lab = gpu_lab(shared=True, knobs=NO_CHECKPOINTS, env=env, lend_preempt=1, lend_max_loss=100,
                            notify_after=0,

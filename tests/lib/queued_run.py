@@ -49,7 +49,7 @@ class QueuedRun:
             (folder / ".cache").mkdir(parents=True)
             for name, text in {"train.py": HEADER + body, **(files or {})}.items():
                 (folder / name).write_text(text)
-        self.env = {**lab.daemon.env, "REITOS_PROTECTION_CHECKS": "on", "REITOS_STATE_AUTOSAVE": "2",
+        self.env = {**lab.daemon.env, "REITOS_STATE_AUTOSAVE": "2",
                     "REITOS_PYTHON": str(self.python), "OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "lo",
                     **variables}
         self.process = None

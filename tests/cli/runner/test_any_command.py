@@ -259,7 +259,7 @@ def test_a_step_that_is_left_in_the_background_runs(cli):
 
 def test_children_are_refused_with_the_remedy(cli):
     write(cli, {"a.py": "import subprocess\nsubprocess.run(['head', '-1'])"})
-    cli.env.update(REITOS_STATE_AUTOSAVE="0.1", REITOS_PROTECTION_CHECKS="on")
+    cli.env.update(REITOS_STATE_AUTOSAVE="0.1")
     with open(cli.home / "err", "w") as err, cli.start("run", "a.py", "--resume", stdin=subprocess.PIPE,
                                                        stderr=err):
         wait_until(lambda: "`reitos run --resume -- COMMAND`" in (cli.home / "err").read_text(), "the remedy")
@@ -274,7 +274,7 @@ with lock:
 while True:
     time.sleep(0.01)
 """})
-    cli.env.update(REITOS_STATE_AUTOSAVE="0.1", REITOS_PROTECTION_CHECKS="on")
+    cli.env.update(REITOS_STATE_AUTOSAVE="0.1")
     errors = cli.home / "err"
     with open(errors, "w") as err, cli.start("run", "a.py", "--resume", stderr=err) as run:
         try:

@@ -61,7 +61,7 @@ class Training:
         packages.mkdir()
         shutil.copy(REPO / "tests/lib/aside_cues.py", packages)
         (packages / "cu.py").write_text(CLIENT)
-        env = {"REITOS_PROTECTION_CHECKS": "on", "REITOS_TEST_CUES": str(self.cues),
+        env = {"REITOS_TEST_CUES": str(self.cues),
                "REITOS_STATE_AUTOSAVE": "0.5", "PYTHONPATH": str(packages)}
         each = []
         for name, nvml in ("a", {}), ("b", target_nvml or {}):

@@ -16,7 +16,7 @@ from waiting import code_setting_timers, scaled
 PROBES = Path(__file__).with_name("harm_probes.py")
 HEADER = "import harm_probes as probes\nfrom autosave_cues import save_now\n"
 OWN_MODULE = "SIZES = [1, 2, 3]\nimport logging\nlogger = logging.getLogger('layer')\n"
-TIMED = {"REITOS_STATE_AUTOSAVE": "0.2", "REITOS_PROTECTION_CHECKS": "on"}
+TIMED = {"REITOS_STATE_AUTOSAVE": "0.2"}
 AUDITED = """
 probes.audit()
 import layer

@@ -17,7 +17,7 @@ from waiting import scaled, wait_until
 
 REPO = Path(__file__).resolve().parents[3]
 ML_PYTHON = REPO / "build/venv-ml/bin/python"
-ENV = {"REITOS_PROTECTION_CHECKS": "on", "REITOS_STATE_AUTOSAVE": "0.3"}
+ENV = {"REITOS_STATE_AUTOSAVE": "0.3"}
 LIBRARY = '''
 import os, socket, subprocess, time
 from reitos.autosave import service

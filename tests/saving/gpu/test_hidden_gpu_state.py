@@ -74,7 +74,7 @@ def test_script_with_recurrent_dropout_continues_only_with_consent():
     with contextlib.closing(Cli()) as cli:
         attach_gpus(cli)
         cli.env.update(PYTHONPATH=str(install_cues(cli.home)), REITOS_STATE_AUTOSAVE="1000000",
-                       REITOS_PYTHON=str(ML_PYTHON), REITOS_PROTECTION_CHECKS="on")
+                       REITOS_PYTHON=str(ML_PYTHON))
         (cli.work / "train.py").write_text(SCRIPT)
         command = "run", "train.py", "--resume"
         doubts = "cudnn-dropout-unsaved cudnn-dropout-unsaved"

@@ -11,7 +11,7 @@ from live_notebook import Notebook
 from waiting import scaled, wait_until
 
 PREEMPTIONS = 20
-ENV = {"REITOS_PROTECTION_CHECKS": "on", "OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
+ENV = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
 SETUP = """import hashlib, itertools, os, random, time, torch
 torch.manual_seed(0)
 random.seed(0)

@@ -28,8 +28,7 @@ DEADLINE_S = 600
 def measure(gib):
     """Returns the CPU-seconds and the MiB that the rehearsal's supervisor has measured."""
     with closing(Cli()) as cli:
-        cli.env.update(REITOS_PYTHON=str(REPO / "build/venv-ml/bin/python"), REITOS_STATE_AUTOSAVE="5",
-                       REITOS_PROTECTION_CHECKS="on")
+        cli.env.update(REITOS_PYTHON=str(REPO / "build/venv-ml/bin/python"), REITOS_STATE_AUTOSAVE="5")
         (cli.work / "train.py").write_text(SCRIPT.format(count=int(64 * gib)))
         log = cli.data / "run/scripts.log"
         process = cli.start("run", "--resume", "train.py", stdout=subprocess.DEVNULL, stderr=None)

@@ -108,7 +108,7 @@ def prepare():
     cli = Cli()
     shutil.copytree(Path(__file__).with_name("training"), cli.work, dirs_exist_ok=True)
     [launchers] = (REPO / "build/venv-launchers").glob("lib/*/site-packages")
-    cli.env.update(REITOS_PYTHON=str(PYTHON), PYTHONPATH=str(launchers), REITOS_PROTECTION_CHECKS="on",
+    cli.env.update(REITOS_PYTHON=str(PYTHON), PYTHONPATH=str(launchers),
                    HF_HOME=os.environ.get("HF_HOME", str(Path.home() / ".cache/huggingface")))
     return cli
 

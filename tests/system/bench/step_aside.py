@@ -128,7 +128,7 @@ class Classroom:
         (folder / "cu.py").write_text(CLIENT)
         self.cuda = CudaDouble(folder, GPUS, GPU_MIB, CONTEXT_MIB, checkpoint="refuse",
                                probe={"checkpoint": "refuse"})
-        env = {**self.cuda.env, "PYTHONPATH": str(folder), "REITOS_PROTECTION_CHECKS": "on",
+        env = {**self.cuda.env, "PYTHONPATH": str(folder),
                "OMP_NUM_THREADS": "1", "PYTHONDONTWRITEBYTECODE": "1"}
         self.daemon = DaemonOfBuild(build, env=env, python=ML_PYTHON, lend_gpus=True, preload="numpy", spares=0,
                                     autosave_interval=10, **options)
