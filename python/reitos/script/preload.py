@@ -20,6 +20,7 @@ FOR_SAVING = (
     # the end of a 16 KiB block of frames, which deeply nested imports did thousands of times.
     "asyncio",
     "importlib.metadata",
+    "pwd",  # for the scratch processes of a plan
     "reitos.state",
     "reitos.script.run",
     "reitos.state.objects.folder_walks",  # it notes the time of its import
