@@ -1,13 +1,16 @@
 """Scripts that start three ranks themselves, on loopback. Each also runs in plain Python, in another folder."""
 
+import hashlib
 import shutil
 import signal
 import subprocess
 from pathlib import Path
 
+from plain_cache import plain_result
 from rank_jobs import RankJob
 from waiting import scaled
 
+CUES = Path(__file__).with_name("child_cues.py")
 TRAIN = '''
 import os, random, shutil, socket, tempfile, zlib, torch, torch.multiprocessing as mp, child_cues
 from torch import nn
@@ -50,7 +53,7 @@ RATE = 0.01
 class ChildJob(RankJob):
     def __init__(self):
         super().__init__()
-        shutil.copy(Path(__file__).with_name("child_cues.py"), self.home / "site-packages")
+        shutil.copy(CUES, self.home / "site-packages")
         self.env.update(REITOS_PYTHON=str(self.python), TMPDIR=str(self.home))
         self.plain = self.home / "plain"
         self.plain.mkdir()
@@ -74,12 +77,24 @@ class ChildJob(RankJob):
         assert not (self.work / ".cache/stop").exists()
         return done
 
+    def summarize(self, folder):
+        """Returns a digest of each result, and of the log of imports if the script keeps one."""
+        results = self.results(folder / "out")
+        if (folder / "imported").exists():
+            results["imported"] = (folder / "imported").read_bytes()
+        return {name: hashlib.sha256(repr(content).encode()).hexdigest() for name, content in results.items()}
+
     def assert_plain(self, done, words=("train.py",)):
+        def run_plainly():
+            subprocess.run([self.python, *words], cwd=self.plain, env=self.env, check=True, timeout=scaled(900))
+            return self.summarize(self.plain)
+
         assert done.returncode == 0
-        subprocess.run([self.python, *words], cwd=self.plain, env=self.env, check=True, timeout=scaled(900))
         assert any(name.startswith("weights") for name in self.results("out"))
-        ours, plain = self.results("out"), self.results(self.plain / "out")
-        assert ours == plain, (ours, plain)
+        texts = [path.read_text() for path in (self.plain / "train.py", Path(__file__), CUES)]
+        command = [word for word in words if str(self.port) not in word]
+        with plain_result(run_plainly, [texts, command], [self.python.parents[1]]) as plain:
+            assert self.summarize(self.work) == plain, self.results("out")
         assert not list(self.work.glob("*.resume*"))
 
     def count_steps(self, number):

@@ -195,7 +195,7 @@ def test_spawned_ranks_continue_without_importing_the_script_again(job, words):
     job.launch("4 SIGKILL parent", command)
     job.assert_plain(job.launch(words=command), words)
     assert job.count_steps(0) == 1
-    assert (job.work / "imported").read_text() == (job.plain / "imported").read_text()
+    assert "imported" in job.summarize(job.work)
 
 
 def lightning_cases(*strategies):
