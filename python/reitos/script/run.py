@@ -426,6 +426,7 @@ class Run:
             self._file.confirm_kept()
             self._file.note_savepoint()
             self.has_continued = True
+            keeper.notices.show_patch_notices()  # those of the restore's imports
         if self._has_own_ranks:
             from reitos.script.children import same_script
             same_script.observe_again(self._file.key)

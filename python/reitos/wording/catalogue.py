@@ -289,6 +289,8 @@ TEXTS = {
     "how-to-change-value": "To change a value all the same, assign it in another cell, and continue again.",
     "import-file-disconnected": "One of your modules opens {path} when it is imported, and could not be connected to that file again ({why}). What it writes there from now on is lost.",
     "import-files-unsettled": "The files and folders that your modules create when they are imported may be incomplete ({why}).",
+    "import-of-edited-module": "The edited code of {modules} was imported, but its changes to existing files were not applied, to protect the run's output. importlib.reload() applies them.",
+    "import-program-skipped": "A program that one of your modules starts when it is imported was not started again, because it would change existing files: {command}",
     "inexact-continuation-raised": "it raised {error} when it continued without all of its state",
     "inexact-in-episode": "{why} in the middle of an episode",
     "input-changed": "{path} has changed",

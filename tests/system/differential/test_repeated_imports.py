@@ -270,3 +270,93 @@ dist.destroy_process_group()
         assert done.returncode == 0 and "Continuing" in done.err
         for rank in "01":
             assert (job.work / f"out{rank}/log").read_text() == "".join(f"row {step}\n" for step in range(6))
+
+
+def test_the_environment_keeps_what_the_program_has_set_since(cli):
+    """An address is the exception, because only the new one is in use."""
+    kill_script(cli, """\
+os.environ['MODE'] = 'first'
+os.environ['LIST'] = os.environ.get('LIST', '') + 'x'
+os.environ['SERVER'] = 'localhost:5001' if os.path.exists('cue-kill') else 'localhost:5000'
+""", "step or project.os.environ.update(MODE='later'); "
+     "print(*map(project.os.getenv, ['MODE', 'LIST', 'SERVER']))")
+    assert cli(*RUN).out.endswith("later x localhost:5001\n")
+
+
+def test_a_copy_of_the_folder_gets_the_file_that_it_lacks(cli):
+    (cli.work / "data").mkdir()
+    kill_script(cli, "os.chdir('data'); Path('table').write_text('1')",
+                "print(step, step > 2 and open('table').read())")
+    old = (cli.work / "data").rename(cli.work / "old")
+    shutil.copytree(old, cli.work / "data", ignore=shutil.ignore_patterns("table"))
+    cli.env["REITOS_CONTINUE"] = "changed-outputs"
+    done = cli(*RUN)
+    assert done.out == "2 False\n3 1\n", done.err
+
+
+def test_an_edited_module_is_said_to_have_changed_no_file(cli):
+    kill_script(cli, "Path('table').write_text('1')", "print(step)")
+    (cli.work / "project.py").write_text(HEAD + "Path('table').write_text('2')")
+    cli.env["REITOS_CONTINUE"] = "changed-code"
+    assert "its changes to existing files were not applied" in cli(*RUN).err
+
+
+def test_a_module_that_was_dropped_before_the_savepoint_is_really_imported(cli):
+    (cli.work / "job.py").write_text("open('log', 'a').write('x')")
+    (cli.work / "train.py").write_text(CUES + """
+import sys
+for step in range(7):
+    if step in (0, 6):
+        __import__('job')
+    if step == 3:
+        del sys.modules['job']
+    save_if(step in (1, 4), f'save{step}')
+    kill_if(step == 5)
+""")
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "xx"
+
+
+@pytest.mark.extended
+def test_a_module_that_does_its_job_during_its_import_finishes_it(cli):
+    (cli.work / "job.py").write_text(CUES + """
+def work():
+    for step in range(4):
+        with open('log', 'a' if step else 'w') as file: file.write(str(step))
+        save_if(step == 1)
+        kill_if(step == 2)
+STEPS = 4
+work()
+""")
+    (cli.work / "train.py").write_text("for name in ['job', 'json']:\n    __import__(name)\n")
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli(*RUN)
+    assert (cli.work / "log").read_text() == "0123"
+
+
+def test_a_worker_starts_again_and_is_seen_to_be_ready(cli):
+    """Its script removes a file, its marker replaces one that the module has removed, and it inherits a log."""
+    (cli.work / "worker.py").write_text(HEAD + """\
+Path('scratch').unlink(missing_ok=True)
+Path('ready').touch()
+print('started', flush=True)
+for line in sys.stdin: print(line, end='', flush=True)
+""")
+    kill_script(cli, """\
+def start():
+    Path('ready').unlink(missing_ok=True)
+    worker = subprocess.Popen([sys.executable, 'worker.py'], stdin=-1, stdout=-1, stderr=open('errors', 'w'))
+    assert worker.stdout.readline() == b'started\\n'
+    assert os.path.exists('ready')
+    return worker
+def ask(text, worker=start()):
+    os.write(worker.stdin.fileno(), text + b'\\n')
+    return worker.stdout.readline().decode()
+os.system('echo started > ready &') if os.path.exists('cue-kill') else None
+""", "print(project.ask(b'%d' % step), end='')")
+    cli.env["REITOS_CONTINUE"] = "changed-outputs"
+    done = cli(*RUN)
+    assert done.out.endswith("2\n3\n")
+    assert "errors when it is imported, and could not be connected" in done.err
+    assert "was not started again" in done.err

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import glob
 import mmap
 import os
 import pathlib
+import stat
 import sys
 import weakref
 from collections.abc import Iterator
@@ -100,6 +102,20 @@ class Descriptors:
             import_writers.point_at(fd, path, set())
             import_writers.seek(fd, files, position)
 
+    def _held_by_children(self) -> Iterator[str]:
+        """Yields the files whose copies a child process has inherited for writing."""
+        for listing in glob.glob("/proc/self/task/*/children"):
+            with contextlib.suppress(OSError):  # the thread has ended
+                for child in pathlib.Path(listing).read_text().split():
+                    yield from self._held_by(child)
+
+    def _held_by(self, pid: str) -> Iterator[str]:
+        for link in glob.glob(f"/proc/{pid}/fd/*"):
+            with contextlib.suppress(OSError):  # it was closed
+                real = os.readlink(link)
+                if self._view.shown(real) != real and os.lstat(link).st_mode & stat.S_IWUSR:
+                    yield self._view.shown(real)
+
     def connect(self, restored: set[int]) -> dict[str, str]:
         """Leads all that is open to the real files. Returns why that has failed, by path.
 
@@ -124,4 +140,4 @@ class Descriptors:
                     self._rebind(fd, path, is_writable, reserved)
             except OSError as error:
                 failures[path] = error.strerror or str(error)
-        return failures
+        return dict.fromkeys(self._held_by_children(), "a child process holds it open") | failures

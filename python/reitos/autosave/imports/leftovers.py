@@ -7,7 +7,8 @@ first of these rules that applies decides:
 2. A name that is new at each import, such as a time stamp, goes, unless a variable still has it.
 3. A folder stays, since this machine may lack it. So does what is in it, and all that an edited module makes.
 4. A file stays if the module has looked for it or read it, as with a cache, or if it is temporary.
-5. Any other file goes, because the run has deleted or renamed the one from the first import.
+5. A file stays if the run was saved in another copy of its folder.
+6. Any other file goes, because the run has deleted or renamed the one from the first import.
 """
 
 from __future__ import annotations
@@ -113,6 +114,8 @@ class Leftovers:
             return False
         if is_folder or has_new_folder or self._is_edited or _has_time_stamp(name, self._since):
             return True
+        if repeated_imports.is_elsewhere(path):
+            return True
         return path in self._view.missed or path in self._view.read or not is_result(path)
 
     def _settle_created(self) -> None:
@@ -137,13 +140,18 @@ class Leftovers:
             if is_folder and os.path.isdir(path):
                 self._publish(path, is_missing)
 
+    def edited(self) -> list[str]:
+        """Returns the imported modules whose files differ from those of the saved run."""
+        saved = repeated_imports.saved_sums
+        by_name = {vars(module).get("__name__", ""): module for module in self._imported}
+        return [name for name, module in by_name.items()
+                if name in saved and modules.sum_of(module) != saved[name]]
+
     def settle(self) -> None:
         """Raises OSError."""
         for module in self._imported:
-            name = vars(module).get("__name__", "")
-            self._is_restored &= modules.beside(name)
-            if name in repeated_imports.saved_sums:
-                self._is_edited |= modules.sum_of(module) != repeated_imports.saved_sums[name]
+            self._is_restored &= modules.beside(vars(module).get("__name__", ""))
+        self._is_edited = bool(self.edited())
         self._names = names_in(self._imported)
         self._in_use = [self._view.shown(path) for _, path, _ in events.file_descriptors()]
         with contextlib.suppress(FileNotFoundError):  # it was deleted

@@ -5,6 +5,7 @@ imports_files = files(
   'leftovers.py',
   'programs.py',
   'session.py',
+  'variables.py',
   'view.py',
 )
 foreach f : imports_files

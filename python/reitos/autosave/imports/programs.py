@@ -1,10 +1,11 @@
 """Decides which of the programs that a repeated import starts are really run.
 
 No view can divert a program, and the first import has run it already. So a program is skipped, and appears to
-succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output, leaves
-it running, or lacks a file that the command mentions. Even then, it is skipped if its command or script is seen
-to change an existing file. The folders of a skipped `mkdir` are made. A program whose output is read, and that
-changes files in another way, does so again.
+succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output,
+leaves it running, or lacks a file that the command mentions. Even then, it is skipped if its command or
+script is seen to change an existing file, and one that was to keep running gets a notice. A Python script
+that keeps running is not examined. The folders of a skipped `mkdir` are made. A program whose output is read,
+and that changes files in another way, does so again.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos.autosave.imports.view import View
+from reitos.patches import patching
+from reitos.wording.messages import message
 
 SCRIPT_BYTES_MAX = 1 << 16
 SEPARATOR = re.compile(r"[;&|()\n]+")
@@ -62,8 +65,9 @@ def _read_script(path: str) -> str:
 class Command:
     """What the text of a command shows, with that of the scripts which it names."""
 
-    def __init__(self, text: str, folder: str) -> None:
+    def __init__(self, text: str, folder: str, keeps_running: bool) -> None:
         self.text = text
+        self._keeps_running = keeps_running
         self.folders: list[str] = []  # the operands of mkdir
         self.is_destructive = False
         self.only_asks = all(words[0] in ONLY_ASKING or "--version" in words
@@ -103,6 +107,8 @@ class Command:
         paths = {os.path.join(folder, name) for name in names} - self._scripts
         self._scripts |= paths
         for code in *codes, *map(_read_script, paths):
+            if is_python and self._keeps_running and code not in codes:
+                continue  # a worker or a server, which removes files of its own
             if is_python:
                 self.is_destructive |= bool(PYTHON_REMOVAL.search(code))
             elif program in SHELLS or program.endswith(".sh"):
@@ -140,12 +146,15 @@ class Programs:
         missing = {os.path.basename(path) for path in self._view.missed if not os.path.lexists(path)}
         return any(map(command.mentions, missing | self._lacking))
 
-    def _may_run(self, text: str, folder: Any, is_used: bool) -> bool:
-        command = Command(text, self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir))))
+    def _may_run(self, text: str, folder: Any, keeps_running: bool, is_read: bool = False) -> bool:
+        folder = self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir)))
+        command = Command(text, folder, keeps_running)
         if not command.is_destructive:
-            if is_used or command.only_asks or self._is_needed(command):
+            if keeps_running or is_read or command.only_asks or self._is_needed(command):
                 return True
             self._skipped.append(command)
+        elif keeps_running:
+            patching.notify(message("import-program-skipped", command=text))
         for path in command.folders:
             self._make_folders(os.path.realpath(path))
         return False
@@ -178,9 +187,9 @@ class Programs:
         """Calls Popen.__init__(), which is `plain`, with this command or with one that does nothing."""
         call = inspect.signature(plain).bind(*args, **named)
         given = call.arguments
-        is_used = not is_awaited or given.get("stdout") == subprocess.PIPE
         if "args" in given:  # else the program has wrapped Popen
             text = _text_of(given["args"], given.get("shell", False))
-            if not self._may_run(text, given.get("cwd"), is_used):
+            keeps_running = not is_awaited or text.rstrip().endswith("&")
+            if not self._may_run(text, given.get("cwd"), keeps_running, given.get("stdout") == subprocess.PIPE):
                 given.update(args="exit 0", shell=True, executable=None, cwd=None)
         plain(*call.args, **call.kwargs)

@@ -29,6 +29,7 @@ from reitos.autosave.imports.calls import Calls, Switch
 from reitos.autosave.imports.descriptors import Descriptors
 from reitos.autosave.imports.leftovers import Leftovers
 from reitos.autosave.imports.programs import Programs
+from reitos.autosave.imports.variables import Variables
 from reitos.autosave.imports.view import View
 from reitos.patches import patching
 from reitos.state.common.ignored_paths import TEMPORARY
@@ -75,6 +76,7 @@ class Session:
         self._descriptors = Descriptors(self._view)
         self._programs = Programs(self._view)
         self._leftovers = Leftovers(self._view)
+        self._variables = Variables()
         self._calls = Calls(self._view, self._descriptors, self._programs)
         self._is_on = False
         self._new: list[ModuleType] = []  # since the calls were last turned on for one of the user's modules
@@ -137,7 +139,7 @@ class Session:
             self._try(execute, module)
             return
         try:
-            with repeated_imports.in_first_folder(module.__name__):
+            with repeated_imports.in_first_folder(module.__name__), self._variables.watching():
                 with self._sparing_libraries(), self._turned(True):
                     self._try(execute, module)
         finally:
@@ -149,6 +151,11 @@ class Session:
         _current.session = None
         try:
             _repair_handlers()
+            edited = self._leftovers.edited()
+            if not edited:  # else the assignments may be new
+                self._variables.put_back()
+            elif not self._view.is_unchanged:
+                patching.notify(message("import-of-edited-module", modules=", ".join(edited)))
             if self._view.created or not self._view.is_unchanged:
                 self._settle()
         finally:

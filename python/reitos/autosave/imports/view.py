@@ -7,11 +7,16 @@ Caches, installed packages, lock files and devices are not part of the view.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
+import stat
+import time
 
 from reitos.autosave.setup import overlay
 from reitos.state.common.ignored_paths import is_output
+
+CLOCK_OF_FILES = 5  # CLOCK_REALTIME_COARSE, from which files get their times
 
 
 def delete(real: str) -> None:
@@ -33,6 +38,8 @@ class View(overlay.Overlay):
         self.moved: set[str] = set()  # the new names of older files and folders
         self.missed: set[str] = set()  # paths that the import has looked for in vain
         self._bytes_to_move = overlay.COPY_BYTES_MAX  # of older files, which are copied for that
+        self._since_ns = time.clock_gettime_ns(CLOCK_OF_FILES)
+        self._removed_ns: dict[str, int] = {}  # by path: the real file's ctime when it was hidden
         overlay._real_folder.cache_clear()  # links may have changed since the last restore
 
     def locate(self, path: str, follows_link: bool) -> str | None:
@@ -41,6 +48,24 @@ class View(overlay.Overlay):
             return None
         is_special = os.path.exists(located) and not os.path.isfile(located) and not os.path.isdir(located)
         return None if is_special else located
+
+    def _is_hidden(self, path: str) -> bool:
+        """Shows a file that a thread or a program has written since. The module may be waiting for it."""
+        if not super()._is_hidden(path):
+            return False
+        if path in self.created or os.path.lexists(self.upper + path):
+            return True
+        try:
+            status = os.lstat(path)
+        except OSError:
+            return True
+        if stat.S_ISDIR(status.st_mode) or status.st_ctime_ns < self._since_ns:
+            return True
+        return status.st_ctime_ns == self._removed_ns.get(path)
+
+    def _note_removed(self, path: str) -> None:
+        with contextlib.suppress(OSError):  # only the view has it
+            self._removed_ns[path] = os.lstat(path).st_ctime_ns
 
     def _is_real(self, path: str) -> bool:
         """Returns whether the path is missing or was created by the import, so that it may really change."""
@@ -100,6 +125,7 @@ class View(overlay.Overlay):
             delete(path)
         else:
             super().remove(path)
+            self._note_removed(path)
 
     def move(self, source: str, target: str) -> None:
         real = self.to_read(source)
@@ -122,6 +148,7 @@ class View(overlay.Overlay):
             self._bytes_to_move -= os.lstat(source).st_size
             shutil.copy2(source, upper, follow_symlinks=False)
         self._hidden.add(source)
+        self._note_removed(source)
 
     def _move_created(self, source: str, target: str) -> None:
         real = self.to_create(target)

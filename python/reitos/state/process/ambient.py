@@ -109,7 +109,9 @@ def restore_running(then):
 
 
 def capture_own_modules():
-    return {**repeated_imports.awaited_sums(), **modules.sums()} or None
+    # The next import of a module that the program has dropped is no repetition.
+    present = {name: known for name, known in modules.sums().items() if name in sys.modules}
+    return {**repeated_imports.awaited_sums(), **present} or None
 
 
 def capture_import_folders():
@@ -118,6 +120,14 @@ def capture_import_folders():
 
 def restore_import_folders(folders):
     repeated_imports.restore_folders(folders)
+
+
+def capture_import_place():
+    return repeated_imports.capture_place() if capture_own_modules() else None
+
+
+def restore_import_place(place):
+    repeated_imports.restore_place(place)
 
 
 def restore_own_modules(sums):
@@ -206,7 +216,7 @@ def restore_kept(state):
     kept = state
 
 
-EARLY = ("path", "elsewhere", "folder", "import_folders", "environment", "backend")
+EARLY = ("path", "elsewhere", "folder", "import_folders", "import_place", "environment", "backend")
 OPTIONS = ("ipython", "figures", "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options",
            "jax", "native_settings")
 RELEASED = "keras", "keras_precision"  # in older images; library state has them now

@@ -28,6 +28,7 @@ _awaited: set[str] = set()  # the modules of that state that this process has no
 _folders: dict[str, str] = {}  # by module: the working directory at its first import
 _descriptors: list[tuple[dict[str, Any], str, int, str]] = []  # a module's variable, its number, and the file
 _restored_folders: set[str] = set()  # the modules for which a saved state has given that
+_saved_place: dict[str, Any] = {}  # see restore_place()
 
 
 def note_saved(sums: dict[str, int | None], submodules: Iterable[str]) -> None:
@@ -35,6 +36,7 @@ def note_saved(sums: dict[str, int | None], submodules: Iterable[str]) -> None:
 
     Only `submodules` has those of a package without __init__.py.
     """
+    _saved_place.clear()
     saved_sums.clear()
     saved_sums.update(sums)
     _awaited.clear()
@@ -79,6 +81,29 @@ def restore_folders(folders: dict[str, str]) -> None:
     """Takes the result of capture_folders(). Call it in the saved working directory."""
     _folders.update((name, os.path.abspath(folder)) for name, folder in folders.items())
     _restored_folders.update(folders)
+
+
+def capture_place() -> dict[str, Any]:
+    """Returns what tells this host and this working directory from others with the same paths."""
+    return {"host": os.uname().nodename, "inode": os.stat(os.curdir).st_ino}
+
+
+def restore_place(place: dict[str, Any]) -> None:
+    """Takes the result of capture_place(). Call it in the saved working directory."""
+    here = os.stat(os.curdir)
+    _saved_place.update(device=here.st_dev, is_copy=here.st_ino != place["inode"],
+                        is_other_host=os.uname().nodename != place["host"])
+
+
+def is_elsewhere(path: str) -> bool:
+    """Returns whether the saved run may have had another folder at the place of this file's."""
+    if not _saved_place:
+        return False
+    if _saved_place["is_copy"]:
+        return True
+    if not _saved_place["is_other_host"]:
+        return False
+    return bool(os.stat(os.path.dirname(path)).st_dev != _saved_place["device"])  # else both hosts share it
 
 
 @contextlib.contextmanager
