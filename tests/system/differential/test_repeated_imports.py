@@ -5,6 +5,7 @@ what they write.
 """
 
 import os
+import random
 import shutil
 import signal
 import subprocess
@@ -360,3 +361,11 @@ os.system('echo started > ready &') if os.path.exists('cue-kill') else None
     assert done.out.endswith("2\n3\n")
     assert "errors when it is imported, and could not be connected" in done.err
     assert "was not started again" in done.err
+
+
+def test_an_import_on_first_use_does_not_seed_again(cli):
+    (cli.work / "inner.py").write_text("import random\nrandom.seed(1)")
+    kill_script(cli, "def draw():\n    import inner\n    return inner.random.random()", "print(project.draw())")
+    generator = random.Random(1)
+    expected = [str(generator.random()) for _ in range(4)]
+    assert cli(*RUN).out.split() == expected[2:]

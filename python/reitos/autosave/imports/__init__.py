@@ -7,15 +7,18 @@ so that a process which restores none does not load the rest of the package.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib.machinery import ModuleSpec, SourceFileLoader, SourcelessFileLoader
 from types import ModuleType
 
 from reitos.autosave.files.module_files import is_users_code
 from reitos.patches import import_hooks
+from reitos.random_generators import GENERATORS
 from reitos.state.common import native_files
+from reitos.state.common.errors import capture_setting
 from reitos.state.process import modules, repeated_imports
 
 
@@ -35,10 +38,23 @@ def _is_diverted(name: str) -> bool:
     return repeated_imports.is_repeated(name) and not native_files.is_trial  # a trial diverts everything
 
 
+@contextlib.contextmanager
+def _keeping_generators() -> Iterator[None]:
+    """Surrounds an import that follows its restore, and would otherwise seed the restored generators again."""
+    generators = () if repeated_imports.is_restoring() else GENERATORS.values()
+    states = [(generator, capture_setting(generator.image_key, generator.capture)) for generator in generators]
+    try:
+        yield
+    finally:
+        for generator, state in states:
+            if state is not None:
+                generator.restore(state)
+
+
 def _execute(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
     from reitos.autosave.imports import session
     name = module.__name__
-    with repeated_imports.restoring(is_lazy=True):
+    with _keeping_generators(), repeated_imports.restoring(is_lazy=True):
         session.current().run(execute, module)
     repeated_imports.note_imported(name)
 

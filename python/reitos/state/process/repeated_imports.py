@@ -53,6 +53,11 @@ def awaited_sums() -> dict[str, int | None]:
     return {name: known for name, known in saved_sums.items() if name in _awaited}
 
 
+def is_restoring() -> bool:
+    """Returns whether this thread is in a restore."""
+    return _restores.depth > 0
+
+
 def is_repeated(name: str) -> bool:
     """Returns whether an import that this thread starts now is a repetition. A reload is not."""
     if name in sys.modules:
