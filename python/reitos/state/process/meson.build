@@ -4,6 +4,7 @@ state_files = files(
   'baseline.py',
   'caches.py',
   'cell_files.py',
+  'computed_defaults.py',
   'credentials.py',
   'environment.py',
   'hooks.py',

@@ -43,6 +43,7 @@ from reitos.state.common.names import cell_sources, keys
 from reitos.state.common.reflection import ABSENT, class_name, find, lookup, originals, own_modules
 from reitos.state.process import (
     baseline,
+    computed_defaults,
     hooks,
     jax_parts,
     library_state,
@@ -87,6 +88,7 @@ class Start:
         self.modules, self.own = set(), {}
         self.elsewhere = {}   # as elsewhere() gave it in the process before
         self.attributes = {}  # class of an own module -> (names of its data, number of all that it has)
+        self.defaults = {}    # function or class of an own module -> paths of its computed defaults
         self.made, self.cells = set(), 0  # names of modules without files; cells that were looked at for them
         self.comms = {}       # id -> the entry that comms() gave
         self.loaded = {}      # name of an own module -> (its spec, when its file was written last, its sum)
@@ -341,6 +343,17 @@ def remembered(f):
     return found
 
 
+def defaults_of(name: str, owner: object) -> list[tuple[str, object]]:
+    """Returns the entries for the computed defaults of a function or class of the own module `name`."""
+    module = start.own[name]
+    paths = start.defaults.get(owner)
+    if paths is None:
+        texts = known_texts(name)
+        paths = start.defaults[owner] = computed_defaults.find(owner, texts[-1], vars(module)) if texts else []
+    entries = [(f"{name}.{path}", computed_defaults.read(module, path)) for path in paths]
+    return [entry for entry in entries if entry[1] is not ABSENT]
+
+
 def sum_listed_modules():
     for name, (known_spec, _) in start.listed.items():
         module = sys.modules.get(name)
@@ -374,6 +387,7 @@ def variables():
                 elif isinstance(v, (type, types.FunctionType)) and v.__module__ == name:
                     found = attributes(v) if isinstance(v, type) else remembered(v)
                     yield from ((f"{name}.{v.__qualname__}.{n}", x) for n, x in found)
+                    yield from defaults_of(name, v)
 
 
 def is_made(name, v):
@@ -617,6 +631,9 @@ def place(name, value, shell):
         if shell is not None:
             f = getattr(*value) if isinstance(value, tuple) else value
             shell.register_magic_function(f, kind, name)
+    elif computed_defaults.STEP in name:
+        module, inner, parameter = variable_at(name)
+        computed_defaults.write(sys.modules[module], f"{inner}.{parameter}", value)
     else:
         module, inner, attribute = variable_at(name)
         at = patches.holder(module, inner)
@@ -659,6 +676,8 @@ def undo(name, known, libraries, shell):
     elif MAGIC in name:
         kind, _, name = name.partition(MAGIC)
         del shell.magics_manager.magics[kind][name]
+    elif computed_defaults.STEP in name:
+        pass  # the import has made it
     elif not name.startswith((FIGURE, COMM, OPTION)):  # a page has the first two, ambient.reset() the last
         path, _, attribute = name.rpartition(".")
         undo_attribute(path, attribute, known)

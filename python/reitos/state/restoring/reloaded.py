@@ -26,12 +26,12 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from reitos.analysis import parsing
-from reitos.state.common import continue_options, mark
+from reitos.state.common import continue_options, mark, reflection
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
 from reitos.state.common.restored import RUNNING_CELL, abridged
 from reitos.state.objects.fingerprint import SCALARS, Fingerprint
-from reitos.state.process import baseline, modules
+from reitos.state.process import baseline, computed_defaults, modules
 from reitos.wording import losses
 from reitos.wording.messages import message
 
@@ -227,6 +227,9 @@ def capture() -> str | None:
 
 def value_of(module: str, variable: str) -> Any:
     value: Any = sys.modules[module]
+    if computed_defaults.STEP in variable:
+        found = computed_defaults.read(value, variable[len(module) + 1:])
+        return ABSENT if found is reflection.ABSENT else found
     for part in variable[len(module) + 1:].split("."):
         value = inspect.getattr_static(value, part, ABSENT)
     return value

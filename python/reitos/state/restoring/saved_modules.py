@@ -19,7 +19,7 @@ from typing import Any
 
 from reitos.state.common.restored import abridged, shown
 from reitos.state.objects.fingerprint import Fingerprint
-from reitos.state.process import modules
+from reitos.state.process import computed_defaults, modules
 
 
 def import_submodules(namespace: dict[str, Any], paths: Iterable[tuple[str, ...]]) -> None:
@@ -81,6 +81,10 @@ class SavedModules:
     def apply(self, segment: str, value: object) -> None:
         module = self._module_of(segment)
         assert module is not None
+        if computed_defaults.STEP in segment:
+            if module not in self._imported_before:
+                computed_defaults.write(sys.modules[module], segment.removeprefix(module + "."), value)
+            return
         *path, attribute = segment.removeprefix(module + ".").split(".")
         try:
             holder = functools.reduce(getattr, path, sys.modules[module])

@@ -70,6 +70,24 @@ for path in Path('NAME/out').glob('*'): remove(path)""", RESULT),
     "import_dated": imported("RUN = Path(f'NAME/run-{time.time_ns()}'); (RUN / 'out').mkdir(parents=True)",
                              "write(NAME.RUN / f'out/{i}', f'NAME @{i}')",
                              after="os.rename(NAME.RUN, 'NAME/run')"),
+    "import_dated_default": imported("""\
+import dataclasses, functools
+RUN = f'NAME/run-{time.time_ns()}'; os.mkdir(RUN)
+def positional(name, folder=RUN, missing=dataclasses.MISSING):
+    assert missing is dataclasses.MISSING
+    return f'{folder}/{name}'
+def decorate(function):
+    return functools.wraps(function)(lambda: function())
+@decorate
+def keyword(*, path=Path(RUN, 'keyword')): return path
+@dataclasses.dataclass
+class Options:
+    folder: str = RUN
+    @classmethod
+    def path(cls, path=RUN + '/method'): return path
+def paths(): return positional('a'), keyword(), Options().folder + '/field', Options.path()""",
+                                     "for path in NAME.paths(): write(path, f'NAME @{i}')",
+                                     after="os.rename(NAME.RUN, 'NAME/run')"),
     "import_dated_log": imported(LOGGER + """\
 def prepare():
     folder = f'NAME/{datetime.datetime.now():%Y-%m-%d_%H%M%S_%f}'
