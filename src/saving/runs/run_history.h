@@ -21,6 +21,7 @@ struct run_save {
     struct chunk_id body;
     uint64_t version; /* 0: none */
     int64_t time_us;  /* when the state was captured */
+    int64_t start_us; /* of its cell; 0 if it has not been read */
     int64_t cell;     /* its execution count; 0 if it has not been read */
     json_t *autosave; /* NULL if it is no savepoint, or has not been read */
     bool is_read, is_damaged, is_script, was_fetched;

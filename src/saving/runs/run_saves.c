@@ -138,6 +138,7 @@ void run_save_read(struct run_reader *r, const struct version_ref *version, stru
     }
     save->is_read = true;
     save->cell = json_get_int(json_object_get(stored.record, "cell"), "execution_count", 0);
+    save->start_us = sys_time_parse(json_get_str(stored.record, "started", ""));
     save->is_script = json_get_bool(json_object_get(stored.record, "origin"), "script", 0);
     save->autosave = json_incref(json_object_get(stored.record, "autosave"));
     int64_t captured_us = sys_time_parse(json_get_str(save->autosave, "time", ""));

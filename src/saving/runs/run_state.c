@@ -143,6 +143,13 @@ static bool has_just_died(const struct run_history *h, const json_t *model)
     return json_get_int(model, "pid", pid) == pid; /* a private shim's kernel has no model */
 }
 
+/* Goes by the start of cells, because an earlier cell's save can arrive after the last status. */
+static bool has_cell_after_status(const struct run_history *h)
+{
+    int64_t start_us = MAX(h->saves.newest.start_us, h->saves.last_unsaved.start_us);
+    return start_us > run_status_time_us(h->state.status, "updated_at");
+}
+
 /* For a notebook in which no cell runs here. */
 static const char *find_resting_state(const struct run_processes *p, const struct run_history *h)
 {
@@ -150,6 +157,8 @@ static const char *find_resting_state(const struct run_processes *p, const struc
     const char *end = find_end(p, h);
     if (h->state.is_batch && h->state.status)
         return end;
+    if (!strcmp(end, "killed") && !has_cell_after_status(h))
+        return end; /* even if the cell has no savepoint */
     bool may_be_open = !kernel && !json_object_get(last_kernel(h), "ended");
     if (run_saves_is_unfinished(h) && strcmp(end, "finished") != 0)
         return !strcmp(end, "unknown") && !may_be_open ? "stopped" : end;

@@ -295,3 +295,28 @@ def test_routes_and_notebooks(cli):
         api("DELETE", route, expect=409)
         cli("runs", "export", "a.ipynb", "kept", "kept.json")
         assert cli.read("kept.json") == 7
+
+
+@pytest.mark.parametrize("is_server_killed", [True, pytest.param(False, marks=pytest.mark.extended)])
+def test_a_cell_that_is_killed_before_its_first_savepoint(cli, is_server_killed):
+    with closing(start_daemon()) as daemon:
+        cli.env["REITOS_DATA"] = daemon.data
+        notebook = LongCellNotebook(daemon, "folder")
+        pid = notebook.pid()
+        notebook.calm()
+        request, _ = notebook.start_blocked()
+        await_status(Path(daemon.data), state="running")
+        if is_server_killed:
+            daemon.kill()
+        notebook.kill(pid)
+        if is_server_killed:
+            wait_until(lambda: states(cli) == {"a.ipynb": "killed"}, "the state without a server")
+            daemon.start()
+            notebook.c = notebook.server.connect(notebook.kid)
+        else:
+            notebook.collect(request)
+        wait_until(lambda: notebook.model()["state"] == "idle", "the restored kernel")
+        row = rows(cli)["a.ipynb"]
+        assert (row["state"], row["unfinished"]) == ("killed", False)
+        notebook.run("later = 1")
+        wait_until(lambda: states(cli) == {"a.ipynb": "idle"}, "the next cell to end that state")
