@@ -165,6 +165,7 @@ PYTHON_ALLOWED = {
                       "isolation autosave",
     "autosave/rehearsal": f"modules isolation {STATE_BASE} state/saving state/restoring state/idling autosave",
     "autosave/imports": f"modules {STATE_BASE} autosave/files autosave/checks autosave/setup",
+    "autosave/witness": f"modules analysis {STATE_BASE} state/saving autosave",
     "autosave/status": f"modules {STATE_BASE} autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",

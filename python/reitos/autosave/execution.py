@@ -29,6 +29,7 @@ from reitos.wording.messages import message, to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.going_back import GoingBack
+    from reitos.autosave.witness.verification import Verification
 
 
 def savepoint_names(key: str) -> tuple[str, str, str]:
@@ -145,6 +146,8 @@ class Execution:
         self.caveat: str | None = None  # why its latest resumable savepoint is inexact; see caveats.py
         self.verdict: Verdict | None = None  # see protection.py
         self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints
+        self.verification: Verification | None = None  # of the steps that this attempt has repeated
+        self.witnessed_steps = 0  # after its last exact savepoint, up to the last one that the witness has
         self.writable_files: list[str] = []  # that are open in its last exact savepoint
         self.timeline = Timeline()
         self.work = WorkClock()
@@ -409,6 +412,8 @@ class AutosaveRecord(Savepoint):
             details["caveat"] = to_record(self._execution.caveat)
         if verdict := self._execution.loaded:
             details["protection"] = verdict.to_record()
+        if verification := self._execution.verification:
+            details["verification"] = verification.to_record()
         if self._execution.in_gpu_job:
             details["gpu_job"] = True
         return {**super().record(notes), "autosave": details}

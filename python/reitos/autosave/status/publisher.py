@@ -144,6 +144,8 @@ class Publisher:
         record["execution"] = execution.key
         verdict = execution.verdict
         record["protection"] = {"state": verdict.state, "code": code_of(verdict.why)} if verdict else None
+        record["verification"] = execution.verification.to_record() if execution.verification else None
+        record["witnessed_steps"] = execution.witnessed_steps
         if execution.last_taken is None:
             return
         saved_at, details = execution.last_taken
