@@ -155,6 +155,18 @@ class Channel:
             except (BrokenPipeError, ConnectionError) as e:
                 raise Closed(str(e)) from None
 
+    def offer(self, message):
+        """Sends a dispensable message unless the daemon is behind. Returns whether it has. From any thread."""
+        data = json.dumps(message).encode()
+        try:
+            # Linux reports POLLOUT while three quarters of the buffer are free, which leaves those to send().
+            if len(data) > PACKET_MAX or not self.wait(0, select.POLLOUT):
+                return False
+            self.socket.send(data, socket.MSG_NOSIGNAL | socket.MSG_DONTWAIT)
+        except (OSError, Closed):  # receive() reports a broken connection
+            return False
+        return True
+
     def peek(self):
         """The messages that receive() has yet to return, as far as they can be seen. From any thread."""
         messages = []

@@ -11,6 +11,7 @@ state_files = files(
   'snapshot_plan.py',
   'spill.py',
   'streaming.py',
+  'witness_store.py',
 )
 foreach f : state_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -78,6 +78,7 @@ class Saver:
         self.health = Health(link, queue, cells, notices, self.oversized.explain, host.is_script)
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
+        self.keeps_witnesses = False  # the store does; see daemon/witness_store.py
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
         self.capture_extras: Callable[[], dict[str, Any]] = dict  # additions to the state of the process
         self.capture_files: Callable[[], dict[str, Any]] = dict  # additions to the variables; see reitos.carry
@@ -95,6 +96,10 @@ class Saver:
         device_digest.fell_back.subscribe(notices.log)
 
     # ---- the state, for reading ----
+
+    @property
+    def link(self) -> Link:
+        return self._link
 
     @property
     def due(self) -> Any:
@@ -136,6 +141,7 @@ class Saver:
         self.streaming.supported = message.get("stream", False)
         self.streaming.can_share = message.get("shared_stream", False)
         self.streaming.takes_successors = message.get("successors", False)
+        self.keeps_witnesses = message.get("witnesses", False)
         self.model_files.on_welcome(message.get("model_files"))
         if self.deferred and self.coalescer.enabled:
             self._queue.send({"op": "deferred", "active": True})
