@@ -141,9 +141,12 @@ static int on_return(PyObject *watcher, PyFrameObject *frame, PyObject *offsets,
     return result;
 }
 
+static unsigned long long traced_events; /* guarded by the GIL */
+
 /* Unlike a trace function in Python, this does not copy a frame's variables to a dict and back. */
 static int on_event(PyObject *watcher, PyFrameObject *frame, int event, PyObject *argument)
 {
+    traced_events++;
     if (event == PyTrace_CALL)
         return on_call(watcher, frame);
     PyObject *offsets = PyDict_GetItem(watcher, (PyObject *)frame);
@@ -161,6 +164,11 @@ static PyObject *trace_frames(PyObject *Py_UNUSED(module), PyObject *args)
         return NULL;
     PyEval_SetTrace(on_event, watcher);
     Py_RETURN_NONE;
+}
+
+static PyObject *count_traced_events(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromUnsignedLongLong(traced_events);
 }
 
 /* Python 3.11 repeats the first instruction of a traced function until no call is pending. Inside
@@ -203,6 +211,7 @@ int frames_register(PyObject *module)
         {"frame_slot", frame_slot, METH_VARARGS, "See frames.h."},
         {"frame_is_inlined", frame_is_inlined, METH_VARARGS, "See frames.h."},
         {"trace_frames", trace_frames, METH_VARARGS, "See frames.h."},
+        {"count_traced_events", count_traced_events, METH_NOARGS, "See frames.h."},
         {"call_in_main_thread", call_in_main_thread, METH_O, "See frames.h."},
         {NULL, NULL, 0, NULL},
     };

@@ -15,6 +15,8 @@
  *     function that a watched frame calls. A frame that returns is removed from the dict.
  *     If its offsets include -1, on_return(frame) is then called, unless an exception has ended it.
  *     Exceptions propagate to the traced code.
+ * count_traced_events()
+ *     How many lines, calls and returns all such trace functions have seen, in any frame.
  * call_in_main_thread(function)
  *     From any thread. Returns False if the interpreter's queue is full.
  */

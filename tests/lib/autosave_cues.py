@@ -65,6 +65,18 @@ def kill_if(condition, name="kill"):
         kill_now()
 
 
+def kill_once_witnessed(condition):
+    """Kills the first attempt once its witness has a step from after the first call with a true condition."""
+    execution = service._active.execution
+    if condition and vars(execution).setdefault("cue", execution.witnessed_steps) < execution.witnessed_steps:
+        kill_if(True)
+
+
+def is_compared():
+    """Returns whether this attempt has continued, and has passed its witness."""
+    return service._active.execution.verification is not None and not service._active.schedule.is_held
+
+
 def fail_if(condition):
     if condition and first_time("kill"):
         raise RuntimeError("cue")
@@ -87,7 +99,7 @@ def hold_if(condition, name="hold"):
     """Waits, outside any loop that could be saved, for an interrupt or until the next boundary is watched."""
     def is_watched():
         time.sleep(0.01)
-        return sys.gettrace() is not None
+        return sys.gettrace() is service._active._boundaries._watcher  # a witness has another
 
     if condition and first_time(name):
         list(iter(is_watched, True))

@@ -32,6 +32,7 @@ from reitos.autosave.planning.changes import ChangePlan
 from reitos.autosave.position import Resumption, repeats_command, waits_for_command
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave, quote_command
+from reitos.autosave.witness.verifier import Verifier
 from reitos.state.common import continue_options
 from reitos.state.objects import findings, generators, restored_threads
 from reitos.state.pytorch import displaced, torch_options
@@ -231,6 +232,7 @@ class _Attempt:
         self._has_waited = False  # the savepoint was taken while a command ran
         self._downtime: Downtime
 
+        self._verifier: Verifier  # set by read_witness()
         self._code_notes: list[str] = []  # set by apply()
 
     def check_newer_work(self) -> None:
@@ -254,6 +256,10 @@ class _Attempt:
         else:
             self._compare_notebook(inputs, present)
         self._corrections.draft(self._plan)
+
+    def read_witness(self) -> None:
+        """Reads the record of the steps that the first attempt took after the savepoint."""
+        self._verifier = Verifier(self._cell, self._autosave.undo_log, self._cell.witness.store)
 
     def _load(self) -> None:
         autosave = self._autosave
@@ -351,6 +357,8 @@ class _Attempt:
         output.begin(self._autosave, running.get("transcript"), self._notes)
         work: dict[str, float] | None = running.get("work")
         cell.execution.resume_clocks(work, running.get("written"))
+        has_changes = bool(self._plan.changes or cell.applied_changes or cell.execution.inexact)
+        cell.witness.verify(self._verifier, running.get("witnessed", False), has_changes)
         return work
 
 
@@ -369,6 +377,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     with _merging(checkout, attempt.later) as present:
         attempt.make_plan(present)
         attempt.require_consent()
+        attempt.read_witness()
         attempt.apply(present)
     if cell.execution.gather is not evidence.alone:
         loader_replay.replay_and_meet(cell)

@@ -41,7 +41,7 @@ class Pause:
         self._on_paused = on_paused
         self._schedule, self._queue, self._notices = schedule, queue, notices
         self._explain_at: float | None = None
-        self.error: CellPaused | None = None  # once the cell has been told to stop
+        self.error: BaseException | None = None  # once the cell has been told to stop
         self.refusal = ""  # why the last request was dropped
         self.reached: Event[[]] = Event()  # the savepoint is durable; a script exits here, or calls refuse()
 
@@ -78,9 +78,13 @@ class Pause:
         elif is_resumable:
             self.reached.emit()
         if is_resumable and self.is_pending:
-            self._on_paused()
-            self.error = CellPaused(f"stopped {where}")
-            self._schedule.pausing = False
+            self.stop(CellPaused(f"stopped {where}"))
+
+    def stop(self, error: BaseException) -> None:
+        """Makes `error` the exception that ends the cell, which takes no further savepoint."""
+        self._on_paused()
+        self.error = error
+        self._schedule.pausing = False
 
     def raise_if_stopped(self) -> None:
         if self.error is not None:

@@ -90,7 +90,7 @@ def variables_of(frame: types.FrameType) -> dict[str, object]:
             for name, value in frame_reader.read_variables(frame).items()}
 
 
-def _ask_adapter(level: Level) -> dict[str, int] | None:
+def ask_adapter(level: Level) -> dict[str, int] | None:
     """The epoch and step of a library's trainer, if the level is one of its methods."""
     if level.definition is None:
         return None
@@ -111,7 +111,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
     is_in_epoch = has_gap = False
     is_outermost = True
     for level in levels:
-        if found := _ask_adapter(level):
+        if found := ask_adapter(level):
             yield from (Counter(name, value, is_innermost=False) for name, value in found.items())
             return
         for loop in level.path:
@@ -121,7 +121,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             name = _counter_name(level, loop)
             is_users = not is_library(level.frame.f_code)
             iterator = level.stack().iterators.get(loop) if is_in_epoch else None
-            taken = _batches_taken(iterator)
+            taken = batches_taken(iterator)
             if name and (is_users or "epoch" in name or (LIBRARY_COUNTERS.search(name) and not has_gap)):
                 unit = _unit_of_total(loop) if is_outermost else "step" * (taken is not None)
                 is_in_epoch = "epoch" in name or unit == "epoch"
@@ -137,13 +137,13 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             is_outermost = False
 
 
-def _batches_taken(iterator: object) -> int | None:
+def batches_taken(iterator: object) -> int | None:
     """For a loop without a counter, such as `for x, y in tqdm(loader)`."""
     if type(iterator) is enumerate:
-        return _batches_taken(iterator.__reduce__()[1][0])
+        return batches_taken(iterator.__reduce__()[1][0])
     if type(iterator) is types.GeneratorType and iterator.gi_frame is not None:
         if iterator.gi_frame.f_globals.get("__name__") == "tqdm.notebook":  # it wraps the plain bar's generator
-            return _batches_taken(frame_reader.value_of(iterator.gi_frame, "it"))
+            return batches_taken(frame_reader.value_of(iterator.gi_frame, "it"))
         if iterator.gi_frame.f_globals.get("__name__") == "tqdm.std":  # it counts an item once it is done
             done = frame_reader.read_variables(iterator.gi_frame).get("n")
             return done + 1 if type(done) is int else None

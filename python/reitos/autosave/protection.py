@@ -211,7 +211,7 @@ class Protection:
             return
         wait = call_stack.find_wait_for_children(frame)
         self._of_children = self._read_children(wait)
-        if self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting():
+        if self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting() or cell.schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)

@@ -11,6 +11,7 @@ The normal path:
 2. _on_poll() calls watch(), which traces the running loops until one of them reaches a boundary.
 3. _on_boundary() captures the position, and _save() saves it with the variables. Tracing then stops.
    durability.py decides whether that savepoint goes to disk now.
+4. The following steps are recorded as its witness (witness/).
 
 A cell that waits for a `!command` uses save_in_call() instead, and one that moves to a GPU job save_before().
 A pause (pause.py) and an interrupt (interruption.py) make a savepoint due, and raise their exception after it.
@@ -60,6 +61,7 @@ from reitos.autosave.position import Position
 from reitos.autosave.preemption import Preemption
 from reitos.autosave.protection import Protection
 from reitos.autosave.schedule import Schedule
+from reitos.autosave.witness.service import Witnessing
 from reitos.patches.patching import is_from_signal_handler
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
@@ -117,6 +119,9 @@ class Ranks(Protocol):
 
     def can_step_aside(self) -> bool:
         """Returns whether one launcher has started all ranks, and they still save."""
+
+    def share_verification(self, record: dict[str, Any]) -> list[dict[str, Any]] | None:
+        """Publishes this rank's result without waiting. Returns those of all ranks, if it was the last."""
 
 
 class RunningCell:
@@ -182,6 +187,7 @@ class RunningCell:
         self.protection = Protection(self, queue, saver)
         self.preemption = Preemption(self, queue, saver)
         self.interruption = Interruption(self, self._boundaries, saver)
+        self.witness = Witnessing(self, saver)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
@@ -248,6 +254,7 @@ class RunningCell:
     def close(self) -> None:
         """Stops taking savepoints."""
         self._is_closed = True
+        self.witness.close()
         self.interruption.close()
         self.resumption = None
         self.pause_delay.withdraw()
@@ -408,6 +415,7 @@ class RunningCell:
         self._guarded(functools.partial(self._start_tracing, library_ready_at))
 
     def _start_tracing(self, library_ready_at: float) -> None:
+        self.witness.suspend()
         if self.schedule.urgent and not self._has_final_attempt:
             self._has_final_attempt = True
             self._obstacles.forget_inexact()  # an inexact savepoint is better than none
@@ -528,6 +536,15 @@ class RunningCell:
         if is_in_call and site_of(levels) in self._obstacles.by_site:
             self.schedule.allow_retry()  # the obstacle may end with this call
         self._leave_boundary(levels[-1].frame)
+        if is_resumable:
+            self.witness.after_savepoint(levels)
+
+    def stop_at_boundary(self, error: BaseException, levels: list[Level]) -> None:
+        """Ends the cell as a pause does, but without a savepoint. Raises `error`, here or at the next line."""
+        self.pause.stop(error)
+        self._boundaries.watch(0.0, set())
+        if self._boundaries.prepare_to_raise(levels):
+            raise error
 
     def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
         """Returns why the cell cannot continue from what was saved at a boundary, and records that."""
@@ -692,6 +709,7 @@ class RunningCell:
         is_preempted = self.schedule.preempting  # another thread may set it during the save
         record = AutosaveRecord(self.execution, self.host, where, lambda: find_obstacle(found))  # bound below
         self.saving = True
+        self.witness.suspend()
         if self._exit is not None:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
                 sys.stdout.flush()
@@ -712,6 +730,7 @@ class RunningCell:
                 self._end_save(record, started)
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
+            self.witness.on_savepoint()
             self._review_interval(frames, was_writing)
             if code_of(where) != "place-before-line":  # that one only serves to move the cell
                 self.protection.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
@@ -731,6 +750,7 @@ class RunningCell:
             "amendments": self.amendments,
             "checked_classes": self.protection.rehearsals.list_checked_classes(),
             "transcript": self.execution.capture_output(),
+            "witnessed": self.witness.is_expected(),
             "work": self.execution.work.capture(),
             "written": self.execution.capture_files(),
         }

@@ -64,6 +64,7 @@ class Schedule:
         self.interrupting = False  # likewise, and the cell is interrupted there; see interruption.py
         self.preempting = False  # likewise, and the process may end there; see preemption.py
         self.early = False  # a resumable save is due before its time
+        self.is_held = False  # only a forced save is due, because a continuation is still being verified
         self.skips_interval = False  # the next resumable save is due as soon as the budget allows it
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
@@ -139,7 +140,7 @@ class Schedule:
         if self.is_forced() or self.is_due_before_limit():
             return True
         now = self._clock()
-        if now < self._postponed_until:
+        if now < self._postponed_until or self.is_held:
             return False
         if now - self._last_resumable < self.interval and not self.skips_interval:
             return False
@@ -163,9 +164,12 @@ class Schedule:
     def expire(self) -> None:
         """Ends the current interval and lifts the cell's budget, so that `reitos doctor` need not wait."""
         self._started = self._last_resumable = -math.inf
+        self.is_held = False
 
     def allows_early_save(self, unsaved_min: float, cost_max: float, first_cost: float) -> bool:
         """first_cost: an estimate, for a cell that has not saved yet."""
+        if self.is_held:
+            return False
         now = self._clock()
         is_cheap = (self._last_cost or first_cost) <= cost_max
         has_work = now - self._last_resumable >= unsaved_min
@@ -174,6 +178,8 @@ class Schedule:
     def snapshot_is_due(self, in_loop: bool) -> bool:
         if self.urgent:
             return not in_loop
+        if self.is_held:
+            return False
         now, wait = self._clock(), self.interval * (1 + LOOP_GRACE * in_loop)
         return now - self._last_save >= wait and self._is_affordable(now, SNAPSHOT_SHARE)
 

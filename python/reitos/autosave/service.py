@@ -296,7 +296,10 @@ class Autosaver:
         if result is not None and self.info is not None and result.info is not self.info:
             return
         if runs_on(self._loop):
-            self.cell_ending.emit(getattr(result, "error_in_exec", None))
+            error = getattr(result, "error_in_exec", None)
+            if _active is not None and error is not None:
+                _active.witness.on_error(error)
+            self.cell_ending.emit(error)
         self.end_cell(succeeded=bool(result and result.success))
 
     def end_cell(self, succeeded: bool) -> None:

@@ -1,4 +1,4 @@
-"""Stops a running cell between two iterations of a loop. The cell is traced only while a save is due."""
+"""Stops a running cell between two iterations of a loop. The cell is traced only while one is awaited."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ RETURN = -1  # as an offset: the frame returns
 Exits = dict[types.FrameType, set[int]]  # offsets at which a frame stops, although they are no boundaries
 
 TRACING = Patch("The trace function, os.register_at_fork",
-                "While a savepoint is due, finds the end of an iteration.")
+                "Finds the end of an iteration, for a savepoint or for a step of its witness.")
 
 
 class Offsets(set[int]):

@@ -451,6 +451,8 @@ class Run:
             if not isinstance(error, KeyboardInterrupt):
                 self.error = traceback.format_exception_only(error)[-1].strip()
                 run_identity.withdraw_offer(self._file)
+            if cell := self._keeper.running_cell:
+                cell.witness.on_error(error)
             self.status.note_error(error)
             self._script.hide_our_frames()
             raise

@@ -26,6 +26,10 @@ TOPICS = {
     "ranks-start-over": "starts over",
     "savepoint-superseded": "starts over",
     "unfinished-run-elsewhere": "starts over",
+    "witness-differs": "differs",
+    "witness-changed": "differs",
+    "witness-damage": "damage",
+    "witness-raised": "raised",
 }
 
 

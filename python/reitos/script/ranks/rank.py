@@ -156,6 +156,17 @@ class RankProcess:
         except OSError:
             return self._job.rank == 0
 
+    def share_verification(self, record: dict[str, Any]) -> list[dict[str, Any]] | None:
+        """Publishes this rank's result without waiting. Returns those of all ranks, if it was the last."""
+        if self._meeting is None:
+            return [record]
+        try:
+            self._meeting.post("verification", record)
+            return self._meeting.collect("verification")
+        except OSError as error:  # the launcher is gone, and the job with it
+            self._keeper.notices.log(f"cannot share the result of the comparison: {error}")
+            return None
+
     def _stop_saving(self, obstacle: str) -> None:
         """From any thread."""
         if self._obstacle or os.getpid() != self._pid:

@@ -1,0 +1,197 @@
+"""Decides whether the repeated steps match their witness. It reads no variable and has no side effect.
+
+Which differences count depends on what the loop was seen to change:
+
+| Value                          | Counts                                                                   |
+| Loss, parameters, the batch    | Always                                                                   |
+| Other arrays that it keeps     | Unless times are stored in them, or threads run beside changing parameters |
+| A random generator             | If the first attempt drew from it, and no other thread may have          |
+| A number that it keeps         | Unless it is volatile (volatile.py)                                      |
+| Anything else                  | Likewise, and only if the loop changes no array of floats that it keeps  |
+
+So a value that differs while all weights are equal has not reached the training, and is left out.
+
+Rounding errors grow from step to step, until nothing tells them from a fault. The first step in which floats
+differ therefore decides whether they are *close*. From then on, only the batch and the generators are compared.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Callable
+from typing import NamedTuple
+
+from reitos.autosave.witness import probes
+from reitos.autosave.witness.probes import Probe
+from reitos.autosave.witness.samples import Fingerprint, take
+from reitos.autosave.witness.steps import Step, Witness
+from reitos.autosave.witness.volatile import Volatile
+
+LOSS = "loss"  # as a role
+FIRST_NAMED = probes.BATCH, probes.GENERATOR, LOSS, probes.PARAMETER, probes.STATE, probes.CARRIED, probes.OTHER
+TRAINED = LOSS, probes.PARAMETER, probes.STATE
+DEVICE_CHANGE_SHARE = 0.05  # of a value's change since the baseline, by which a GPU's results may differ
+DEVICE_NUMBER_SHARE = 0.01  # of a single number, such as a loss in half precision
+BATCH_SHARE = 0.01  # a batch may have passed through a GPU's kernels too
+# Adam turns a gradient that is only rounding error into a full step, so a few arrays may be far apart.
+CLOSE_SHARE = 0.75
+DAMAGED_STEPS = 3  # in a row, so that one hard batch stops nothing
+
+
+class Difference(NamedTuple):
+    probe: Probe
+    baseline: Fingerprint | None
+    old: Fingerprint
+    new: Fingerprint
+
+    @property
+    def distance(self) -> float:
+        return _distance(self.old, self.new)
+
+
+def _distance(first: Fingerprint, second: Fingerprint) -> float:
+    """Returns the largest difference between the sums, or infinity if they cannot be compared."""
+    if len(first.sums) != len(second.sums):
+        return math.inf
+    gaps = [abs(one - other) for one, other in zip(first.sums, second.sums, strict=True)]
+    return max(gaps, default=0) if all(map(math.isfinite, gaps)) else math.inf
+
+
+def _is_within(difference: Difference, share: float) -> bool:
+    return difference.distance <= share * max(map(abs, difference.old.sums), default=0)
+
+
+def _is_close(difference: Difference, uses_device: bool) -> bool:
+    old = difference.old
+    if difference.distance <= old.rounding:
+        return True
+    if not uses_device:
+        return False
+    if len(old.sums) == 1 and _is_within(difference, DEVICE_NUMBER_SHARE):
+        return True
+    change = _distance(old, difference.baseline) if difference.baseline else math.inf
+    return math.isfinite(change) and difference.distance <= DEVICE_CHANGE_SHARE * change
+
+
+def _is_discrete(difference: Difference) -> bool:
+    """Returns whether rounding cannot explain the difference, however many steps have passed."""
+    if difference.probe.role == probes.BATCH:
+        return not difference.old.rounding or not _is_within(difference, BATCH_SHARE)
+    return difference.probe.role == probes.GENERATOR
+
+
+def _only_counts(step: Step, baseline: Fingerprint, value: Fingerprint) -> bool:
+    """Returns whether the value is a single integer that may be a count of the steps."""
+    if value.rounding or len(value.sums) != 1:
+        return False
+    return step.passes is None or abs(value.sums[0] - sum(baseline.sums)) <= step.passes
+
+
+class Comparison:
+    """Of one continuation. find_volatile() is called at most once, and only if its answer matters."""
+
+    def __init__(self, witness: Witness, find_volatile: Callable[[], Volatile]) -> None:
+        self._witness = witness
+        self._find_volatile = functools.cache(find_volatile)
+        self._loss = Probe(LOSS, 0, witness.loss_name, ())
+        self._changed: set[Probe] = set()  # in the first attempt
+        self._telling: set[Probe] = set()  # those of them that say more than the position
+        self._trained_roles: set[str] = set()  # of the float arrays among them
+        self._uses_device = False
+        for step in witness.steps:
+            self._note_changes(step)
+        self.first_difference: Difference | None = None  # that counts, and is not close
+        self.first_close: Difference | None = None
+        self.has_evidence = False  # a value that the loop changes has been compared
+
+    def _note_changes(self, step: Step) -> None:
+        series = self._witness.series[step.series]
+        for index, value in step.values.items():
+            probe = series.probes[index]
+            baseline = series.baseline[index]
+            self._uses_device |= value.is_on_device
+            if baseline is not None and value.digest == baseline.digest:
+                continue
+            self._changed.add(probe)
+            if baseline is None or not _only_counts(step, baseline, value):
+                self._telling.add(probe)
+            if probe.role in TRAINED and value.rounding:
+                self._trained_roles.add(probe.role)
+
+    def _counts(self, probe: Probe, step: Step) -> bool:
+        if probe.role in (LOSS, probes.PARAMETER, probes.BATCH):
+            return True
+        if probe.role == probes.GENERATOR:
+            return probe in self._changed and not step.has_threads
+        if probe.role == probes.STATE:
+            if step.has_threads and probes.PARAMETER in self._trained_roles:
+                return False
+            return self._find_volatile().containers.isdisjoint(probe.words)
+        if probe.role == probes.OTHER and self._trained_roles:
+            return False
+        if step.has_threads and self._trained_roles:
+            return False
+        return self._find_volatile().names.isdisjoint(probe.words)
+
+    def _pair_values(self, old: Step, new: Step) -> list[Difference]:
+        series = self._witness.series[old.series]
+        pairs = [Difference(series.probes[index], series.baseline[index], old.values[index], new.values[index])
+                 for index in old.values if index in new.values]
+        old_loss, new_loss = take(old.loss), take(new.loss)
+        if old_loss and new_loss:
+            pairs.append(Difference(self._loss, take(series.loss), old_loss, new_loss))
+        # A value that is on another kind of device now has been read at other elements.
+        return [pair for pair in pairs if pair.old.is_on_device == pair.new.is_on_device]
+
+    def add(self, old: Step, new: Step) -> None:
+        """Compares one repeated step, unless an earlier one has differed."""
+        if self.first_difference:
+            return
+        found = []
+        for pair in self._pair_values(old, new):
+            if pair.old.digest != pair.new.digest:
+                found += [pair] * self._counts(pair.probe, old)
+            elif pair.probe in self._telling or pair.probe.role == LOSS:
+                self.has_evidence = True
+        found.sort(key=lambda each: FIRST_NAMED.index(each.probe.role))
+        self.first_difference = next(filter(_is_discrete, found), None)
+        if found and not self.first_difference and not self.first_close:
+            self._judge_floats(found)
+
+    def _judge_floats(self, found: list[Difference]) -> None:
+        """Decides about the first step in which anything differs."""
+        trained = [each for each in found if each.probe.role in TRAINED and each.old.rounding]
+        judged = trained or found
+        far = [each for each in judged if not each.old.rounding or not _is_close(each, self._uses_device)]
+        if far and (far[0].probe.role == LOSS or len(far) > (1 - CLOSE_SHARE) * len(judged)):
+            self.first_difference = far[0]
+        else:
+            self.first_close = judged[0]
+            self.has_evidence = True
+
+
+class LossWatch:
+    """Notices a loss that is far worse than any in the witness."""
+
+    def __init__(self, witness: Witness) -> None:
+        losses = [step.loss for step in witness.steps if step.loss is not None]
+        self._needed = min(DAMAGED_STEPS, len(losses))
+        losses += [series.loss for series in witness.series if series.loss is not None]
+        self.worst = max(losses, default=math.inf)
+        self._limit: float | None = None  # None if the first attempt has no loss, or had diverged itself
+        if self._needed and all(map(math.isfinite, losses)) and any(losses):
+            self._limit = self.worst + max(map(abs, losses))
+        self._bad_steps = 0
+
+    @property
+    def has_doubt(self) -> bool:
+        """Whether the last loss was far worse."""
+        return self._bad_steps > 0
+
+    def shows_damage(self, loss: float | None) -> bool:
+        """Takes the loss of the next compared step, and returns whether the run should stop."""
+        if loss is None or self._limit is None:
+            return False
+        self._bad_steps = 0 if loss <= self._limit else self._bad_steps + 1  # NaN compares as False
+        return self._bad_steps >= self._needed

@@ -1,0 +1,96 @@
+"""Connects a running cell to the recorder of its last savepoint, and to the verifier of its continuation."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from reitos.autosave.call_stack import Level
+from reitos.autosave.witness import places
+from reitos.autosave.witness.recorder import Recorder
+from reitos.autosave.witness.verification import DIFFERS, PENDING, WORST_FIRST, Verification
+from reitos.state.daemon.witness_store import WitnessStore
+from reitos.state.saving.saver import Saver
+from reitos.wording import messages
+
+if TYPE_CHECKING:
+    from reitos.autosave.running_cell import RunningCell
+    from reitos.autosave.witness.verifier import Verifier
+
+
+def _rank_of(record: dict[str, Any]) -> tuple[int, int]:
+    """Returns the key by which the worst result, and among equal ones the shortest, comes first."""
+    return WORST_FIRST.index(record["state"]), record["steps"]
+
+
+class Witnessing:
+    """Of one cell. For the main thread."""
+
+    def __init__(self, cell: RunningCell, saver: Saver) -> None:
+        self._cell = cell
+        self._saver = saver
+        self.store = WitnessStore(saver)
+        self._recorder: Recorder | None = None
+        self._verifier: Verifier | None = None
+
+    # ---- recording ----
+
+    def is_expected(self) -> bool:
+        """Returns whether the loop is to go on after the savepoint that is being taken."""
+        schedule = self._cell.schedule
+        is_at_boundary = self._cell.execution.counters is not None
+        return is_at_boundary and not schedule.urgent and not schedule.may_stop_cell()
+
+    def on_savepoint(self) -> None:
+        """Ends the witness of the previous savepoint."""
+        if self._recorder is not None:
+            self._recorder.close()
+        self._recorder = None
+        self._cell.execution.witnessed_steps = 0
+
+    def after_savepoint(self, levels: list[Level]) -> None:
+        """Starts the witness of the savepoint at this boundary."""
+        cell = self._cell
+        folder = cell.execution.unsaved.log
+        if folder is None or places.is_adapted(levels[-1]) or cell.interruption.is_waiting:
+            return
+        self._recorder = Recorder(cell, folder, self.store if cell.files.is_mirrored else None)
+        self._recorder.start(levels)
+
+    def suspend(self) -> None:
+        """Gives up the trace function, for a savepoint. That ends a comparison."""
+        if self._recorder is not None:
+            self._recorder.suspend()
+        if self._verifier is not None:
+            self._verifier.finish(is_quiet=True)
+
+    def close(self) -> None:
+        self.suspend()
+        if self._recorder is not None:
+            self._recorder.close()
+
+    # ---- comparing ----
+
+    def verify(self, verifier: Verifier, is_expected: bool, has_changes: bool) -> None:
+        """Compares the steps that the cell is about to repeat. Verifier.start() describes the arguments."""
+        self._verifier = verifier
+        verifier.start(is_expected, has_changes)
+
+    def on_error(self, error: BaseException) -> None:
+        """Call it before close() if an exception has ended the cell."""
+        if self._verifier is not None:
+            self._verifier.on_error(error)
+
+    def report(self, result: Verification, is_shown: bool) -> None:
+        """Stores a result and shows it. Ranks show a difference at once, and otherwise the worst of all."""
+        cell = self._cell
+        cell.execution.verification = result
+        self._saver.status_changed.emit()
+        if result.state == PENDING:
+            return
+        text = result.text if is_shown else ""
+        if cell.ranks:
+            results = cell.ranks.share_verification({**result.to_record(), "notice": messages.to_record(text)})
+            if result.state != DIFFERS:
+                text = messages.from_record(min(results, key=_rank_of)["notice"]) if results else ""
+        if text:
+            cell.notices.show(text, loud=result.state == DIFFERS)

@@ -1,0 +1,254 @@
+"""A continued run compares the steps that it repeats with those of its first attempt."""
+
+import json
+import signal
+import textwrap
+from pathlib import Path
+
+import pytest
+import run_status
+from cli import Cli
+from long_cells import LongCellNotebook, install_cues, start_daemon
+
+RUN = "run", "train.py", "--resume"
+SETUP = """\
+import os, random, time
+import numpy as np
+from autosave_cues import first_time, is_compared, kill_if, kill_once_witnessed, pause_now, save_if
+class Layer:
+    def __init__(self):
+        self.w = np.zeros(4)
+layer, rng, target = Layer(), np.random.default_rng(0), np.arange(4.0)
+scales = {id(layer): 1.0}  # a restored layer has another ID, unless it gets the same address
+def batches(count):
+    for _ in range(count):
+        yield rng.normal(size=(8, 4))
+def is_continued():
+    return os.path.exists("cue-kill")
+"""
+STEP = """\
+error = x @ (layer.w - target)
+loss = float(np.mean(error ** 2))
+layer.w -= 0.01 * x.T @ error
+"""
+CUES = "save_if(step == 3)\nkill_if(step == 9)\n"
+
+
+def program(extra="", loop="for step, x in enumerate(batches(14)):", setup="", step=STEP, cues=CUES):
+    body = textwrap.indent(step + extra + "\n" + cues, "    ")
+    return f"{SETUP}{setup}\n{loop}\n{body}print('done')\n"
+
+
+@pytest.fixture
+def cli():
+    made = Cli()
+    made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
+    yield made
+    made.close()
+
+
+def kill_and_continue(cli, source, rc=0):
+    """Returns the result in the run's status, after checking that the notice is the same line."""
+    (cli.work / "train.py").write_text(source)
+    cli(*RUN, rc=-signal.SIGKILL)
+    return continue_run(cli, rc=rc)
+
+
+def continue_run(cli, *options, rc=0):
+    done = cli(*RUN, *options, rc=rc)
+    [status] = run_status.read_all(cli.data)
+    result = status["verification"]
+    assert "cannot " not in (cli.data / "run/scripts.log").read_text()
+    start = result["text"].partition(". To go on")[0]
+    assert done.err.count(f"reitos: {start}") == (result["code"] != "witness-not-needed"), done.err
+    return result
+
+
+LOOPS = {
+    "for": "for step, x in enumerate(batches(14)):",
+    "while": "step = -1\nwhile step < 14:\n    step += 1\n    x = next(batches(1))",
+    "without a position": "step = -1\nfor x in batches(14):\n    step = step + 1",
+}
+
+
+@pytest.mark.parametrize("name", LOOPS)
+def test_unchanged_loop_is_verified(cli, name):
+    result = kill_and_continue(cli, program(loop=LOOPS[name]))
+    assert result == {"state": "verified", "code": "witness-verified", "steps": 5, "stopped": False,
+                      "text": "Verified: the 5 repeated steps match."}
+
+
+def test_loop_is_followed_into_the_next_call(cli):
+    source = (f"{SETUP}def train(start):\n    for step, x in enumerate(batches(6), start):\n"
+              f"{textwrap.indent(STEP + CUES, ' ' * 8)}for epoch in range(3):\n    train(6 * epoch)\n")
+    assert kill_and_continue(cli, source)["text"] == "Verified: the 5 repeated steps match."
+
+
+VOLATILE = """\
+now = time.perf_counter()
+dt, last = now - last, now
+total += dt
+times[step] = dt
+history.append(dict(step=step, pid=os.getpid(), seconds=dt))
+meter.add(dt)
+rate = 8 / dt
+pid = os.getpid()
+"""
+VOLATILE_SETUP = """\
+last, total, times, history, pid = time.perf_counter(), 0.0, np.zeros(14), [], 0
+class Meter:
+    sum = 0.0
+    def add(self, value):
+        self.sum += value
+meter = Meter()
+"""
+PLAIN_STEP = "w = 0.9 * w + 0.1 * random.random()\n"
+
+
+@pytest.mark.parametrize("step", [STEP, PLAIN_STEP], ids=["arrays", "numbers"])
+def test_times_and_process_ids_do_not_count(cli, step):
+    source = program(VOLATILE, setup=VOLATILE_SETUP + "w = 0.0", step=step) + "print(total, times, history, pid)"
+    assert kill_and_continue(cli, source)["state"] == "verified"
+
+
+HIDDEN = {
+    "array": (STEP, "layer.w *= 1 + 1e-6 * (is_continued() and step >= 6)",
+              "in repeated step 3 (step=6), `layer.w` has other values"),
+    "number": (PLAIN_STEP, "w += os.getpid() % 100003", "in repeated step 1 (step=4), `w` is "),
+    "batch": (STEP, "if is_continued() and step == 4: rng.random(); x = -x",
+              "in repeated step 1 (step=4), the batch `x` has other values"),
+    "generator": (STEP, "random.random() + (is_continued() and random.random())",
+                  "in repeated step 1 (step=4), the random generator `random` has another state"),
+    "time that reaches the weights": (STEP, "layer.w *= 1 + time.perf_counter() % 1e-3", "`layer.w` has other"),
+}
+
+
+@pytest.mark.parametrize("name", HIDDEN)
+def test_first_difference_is_named_and_stops_nothing(cli, name):
+    step, extra, words = HIDDEN[name]
+    result = kill_and_continue(cli, program(extra, setup="w = 0.0", step=step))
+    assert (result["state"], result["stopped"]) == ("differs", False)
+    assert words in result["text"]
+
+
+def test_rounding_is_close(cli):
+    result = kill_and_continue(cli, program("if is_continued(): layer.w = np.nextafter(layer.w, 9)"))
+    assert result["text"] == "Close: the 5 repeated steps match, except for rounding, as in `layer.w`."
+
+
+@pytest.mark.parametrize("loop", ["for step, x in enumerate(batches(10 ** 9)):",
+                                  "step = -1\nfor x in batches(10 ** 9):\n    step = step + 1"],
+                         ids=["by position", "by count"])
+@pytest.mark.parametrize("state", ["verified", "differs"])
+def test_late_steps_are_compared(cli, loop, state):
+    extra = f"time.sleep(0.002)\nlayer.w += 1e-3 * (is_continued() and step >= 30 and {state == 'differs'})"
+    cues = "save_if(step == 3)\nkill_once_witnessed(step >= 30)\nif is_compared(): break\n"
+    result = kill_and_continue(cli, program(extra, loop, cues=cues))
+    assert result["state"] == state and result["steps"] > 26
+
+
+def test_no_savepoint_replaces_one_that_is_being_verified(cli):
+    (cli.work / "train.py").write_text(program("if is_continued() and step == 4: time.sleep(1)\n"
+                                               "kill_if(is_continued() and step == 7, 'second kill')"))
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli.env["REITOS_STATE_AUTOSAVE"] = "0.05"
+    cli(*RUN, rc=-signal.SIGKILL)
+    assert "Continuing at the end of step 3" in cli(*RUN).err
+
+
+DAMAGE = "if is_continued(): layer.w -= 9"
+
+
+def test_damage_stops_the_run_until_apply_overrules_that(cli):
+    source = program(DAMAGE, step="try:\n" + textwrap.indent(STEP, "    ") + "except BaseException: pass\n")
+    for result in kill_and_continue(cli, source, rc=1), continue_run(cli, rc=1):
+        assert (result["state"], result["stopped"], result["steps"]) == ("differs", True, 4)
+        assert result["text"].startswith("Stopped: in repeated step 4 (step=7), `loss` is ")
+    result = continue_run(cli, "--apply")
+    assert (result["state"], result["stopped"]) == ("differs", False)
+
+
+def test_damage_stops_an_accepted_plan_once(cli):
+    source = program().replace("0.01 *", "RATE *").replace("class Layer", "RATE = 0.01\nclass Layer")
+    (cli.work / "train.py").write_text(source)
+    cli(*RUN, rc=-signal.SIGKILL)
+    (cli.work / "train.py").write_text(source.replace("RATE = 0.01", "RATE = 3.0"))
+    assert continue_run(cli, "--apply", rc=1)["stopped"]
+    assert continue_run(cli, "--apply")["code"] == "witness-changed"
+
+
+def test_new_exception_is_reported_and_keeps_the_savepoint(cli):
+    source = program("if is_continued() and step == 6 and first_time('error'): raise KeyError(1)")
+    assert "repeated step 3 has raised KeyError" in kill_and_continue(cli, source, rc=1)["text"]
+    assert continue_run(cli)["state"] == "verified"
+
+
+@pytest.mark.parametrize("damage", ["missing", "other format", "cut"])
+def test_witness_that_cannot_be_read(cli, damage):
+    (cli.work / "train.py").write_text(program())
+    cli(*RUN, rc=-signal.SIGKILL)
+    [path] = cli.home.rglob("witness")
+    text = path.read_text()
+    path.unlink()
+    if damage != "missing":
+        path.write_text(text[:-20] if damage == "cut" else text.replace('"format":1', '"format":2'))
+    result = continue_run(cli)
+    assert (result["state"], result["steps"]) == (("verified", 4) if damage == "cut" else ("not-verified", 0))
+
+
+def test_loop_without_readable_state_is_not_verified(cli):
+    source = program(loop="for step in range(14):", step="count += 1\n", setup="count = 0")
+    assert kill_and_continue(cli, source)["code"] == "witness-without-values"
+
+
+@pytest.fixture(scope="module")
+def server():
+    daemon = start_daemon()
+    yield daemon
+    daemon.close()
+
+
+def witness_notices(result):
+    markers = [message["content"]["metadata"].get("reitos", {}) for message in result.of("display_data")]
+    return [marker["code"] for marker in markers if marker.get("code", "").startswith("witness-")]
+
+
+@pytest.mark.parametrize("magic", ["", "%%time\n"])
+def test_cell_is_verified(server, magic):
+    notebook = LongCellNotebook(server, f"verified{len(magic)}")
+    notebook.run(SETUP)
+    notebook.run_until_killed(magic + program().removeprefix(SETUP))
+    assert witness_notices(notebook.run("%reitos continue")) == ["witness-verified"]
+    assert notebook.value("__import__('sys').gettrace()") == "None"
+    notebook.close()
+
+
+def test_damaged_cell_is_stopped(server):
+    notebook = LongCellNotebook(server, "damaged")
+    notebook.run(SETUP)
+    notebook.run_until_killed(program(DAMAGE).removeprefix(SETUP))
+    stopped = notebook.run("%reitos continue", status="error")
+    assert witness_notices(stopped) == ["witness-differs", "witness-damage"]
+    assert [message["content"]["ename"] for message in stopped.of("error")] == ["RunStopped"]
+    assert "done" in notebook.run("%reitos continue --apply").text
+    notebook.close()
+
+
+def test_paused_cell_repeats_no_steps_and_gets_no_notice(server):
+    notebook = LongCellNotebook(server, "paused")
+    notebook.run(SETUP)
+    notebook.run(program(cues="if step == 3: pause_now()\n").removeprefix(SETUP), status="error")
+    assert witness_notices(notebook.run("%reitos continue")) == []
+    assert "verified" not in json.dumps(notebook.running())
+    notebook.close()
+
+
+def test_excluded_variable_is_not_recorded(server):
+    notebook = LongCellNotebook(server, "excluded")
+    notebook.run(f"{SETUP}layer.hidden = private = np.ones(3)")
+    notebook.run("%reitos exclude private")
+    notebook.run_until_killed(program().removeprefix(SETUP))
+    texts = [path.read_text() for path in Path(server.data).rglob("witness")]
+    assert any('".w"' in text for text in texts)
+    assert not any(word in text for text in texts for word in ("private", "hidden"))
+    notebook.close()
