@@ -107,7 +107,8 @@ PLAIN_STEP = "w = 0.9 * w + 0.1 * random.random()\n"
 
 @pytest.mark.parametrize("step", [STEP, PLAIN_STEP], ids=["arrays", "numbers"])
 def test_times_and_process_ids_do_not_count(cli, step):
-    source = program(VOLATILE, setup=VOLATILE_SETUP + "w = 0.0", step=step) + "print(total, times, history, pid)"
+    source = program(VOLATILE, setup=VOLATILE_SETUP + "w = 0.0", step=step)
+    source += "print(total, times, history, pid)"
     assert kill_and_continue(cli, source)["state"] == "verified"
 
 

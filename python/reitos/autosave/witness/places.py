@@ -1,8 +1,8 @@
 """Identifies a pass of a loop's boundary in a way that holds in another process.
 
-A *route* names the calls that lead to a loop, and the loop. It has no line numbers, so most edits leave it as it
-is. A *position* has one count for each running loop. Only counts that never return to an earlier value are used,
-so a route and a position together occur once in a run.
+A *route* names the calls that lead to a loop, and the loop. It has no line numbers, so most edits leave it as
+it is. A *position* has one count for each running loop. Only counts that never return to an earlier value are
+used, so a route and a position together occur once in a run.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from reitos.state.objects import attributes
 TOP_LEVEL = "<module>"
 CACHED = 256
 SIZED_ITERATORS = {*call_stack.COUNTING_ITERATORS, type(reversed([0])), type(iter(range(1 << 64))),
-                   *(type(iter(view)) for view in ({}, {}.values(), {}.items()))}
+                   type(iter({0: 0})), type(iter({0: 0}.values())), type(iter({0: 0}.items()))}
 
 Loop = ast.For | ast.While
 Position = tuple[int, ...]

@@ -43,6 +43,7 @@ NEAR_STEPS = 8
 GROWTH = 0.25  # of the time or the passes so far: the distance to the next step
 LATE_GROWTH = 0.05  # the same, of the interval or of a longer time
 DISTANCE_MIN_S = 0.02
+TICK_MAX_S = 0.25  # between two checks of what the tracing has cost
 STEPS_MAX = 128
 SERIES_MAX = 6
 SURVEYED_STEPS = 2  # these read all probes, and show which arrays the loop changes
@@ -78,7 +79,9 @@ class Recorder:
         self._candidates: dict[Route, Position | None] = {}  # the followed loops that have passed once
         self._cost = 0.0  # in seconds of processor time
         self._events: int | None = None  # the count of traced events when it was last added to that
-        self._send_at = SEND_FIRST_S
+        self._without_position: set[Route] = set()
+        self._due_at = 0.0  # in seconds since the savepoint, like the next
+        self._send_at: float = SEND_FIRST_S
 
         self._is_busy = False
         self._is_polled = False
@@ -138,6 +141,7 @@ class Recorder:
         """Stops tracing until the next step is due. Passes cannot be counted from here on."""
         self._is_affordable()
         self._events = self._passes = None
+        self._candidates.clear()
         self._follower.stop()
 
     def close(self) -> None:
@@ -150,13 +154,17 @@ class Recorder:
             return
         elapsed = time.monotonic() - self._started
         interval = self._cell.schedule.expected_interval()
-        distance = min(GROWTH * elapsed, LATE_GROWTH * max(elapsed, interval))
-        self._cell.host.timer.call_later(max(distance, DISTANCE_MIN_S), self._on_timer)
+        is_due = elapsed >= self._due_at
+        if is_due:
+            distance = min(GROWTH * elapsed, LATE_GROWTH * max(elapsed, interval))
+            self._due_at = elapsed + max(distance, DISTANCE_MIN_S)
+        self._cell.host.timer.call_later(min(self._due_at - elapsed, TICK_MAX_S), self._on_timer)
         if self._store is not None and self._count and elapsed >= self._send_at:
             self._send_at = SEND_GROWTH * elapsed
             if text := steps.thin(self._lines, TEXT_MAX - len(steps.mark_line(steps.STOPPED))):
                 self._store.send(os.path.basename(self._folder), text)
-        if not self._is_polled:
+        is_tracing = self._events is not None
+        if (is_due or is_tracing) and not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._on_poll):
                 self._is_polled = False
@@ -176,19 +184,19 @@ class Recorder:
         if not self._is_affordable() or (sys.gettrace() is not None and not self._follower.is_tracing):
             return
         levels = self._find_running_levels()
-        routes = self._find_running_loops(levels)
-        if self._passes is not None and (not routes or self._series[0].route in routes):
-            return
-        if self._passes is not None:  # its loop has ended, but may start again
-            self._follower.start([self._series[0].route, *routes], levels)
-        elif routes and self._candidates.keys().isdisjoint(routes):
+        running = self._find_running_loops(levels)
+        routes = [route for route in running if route not in self._without_position]
+        if self._passes is None and not routes:
+            self._end_counting()
+        elif self._passes is None and self._candidates.keys().isdisjoint(routes):
             self._follow(routes, levels)
+        elif self._passes is not None and routes and self._series[0].route not in running:
+            self._follower.start([self._series[0].route, *routes], levels)  # its loop may start again
 
     def _end_counting(self) -> None:
         """Stops tracing. Later steps of a loop without a position cannot be recorded, which is noted."""
         if self._passes and not self._has_position:
             self._append(steps.mark_line(steps.INCOMPLETE))
-        self._candidates.clear()
         self.suspend()
 
     def _find_running_levels(self) -> list[Level]:
@@ -224,6 +232,7 @@ class Recorder:
             return
         position = places.position_of(levels)
         if position is None:
+            self._without_position.add(route)
             self._follower.drop(route)
             return
         if route not in self._candidates or self._candidates[route] == position:

@@ -80,7 +80,8 @@ class Results(NamedTuple):
         return Verification(DIFFERS, text, place.steps)
 
     def of_damage(self, name: str, loss: float, worst: float, place: Place) -> Verification:
-        text = message("witness-damage", step=place.describe(), name=name, new=f"{loss:.4g}", old=f"{worst:.4g}")
+        text = message("witness-damage", step=place.describe(), name=name, new=f"{loss:.4g}",
+                       old=f"{worst:.4g}")
         return Verification(DIFFERS, text, place.steps, has_stopped=True)
 
     def of_error(self, error: BaseException, passes: int) -> Verification:

@@ -1,4 +1,4 @@
-"""A witness as data and as text: JSON lines, to which each recorded step adds one (docs/internals/witness.md)."""
+"""A witness as data and as JSON lines, to which each recorded step adds one (docs/internals/witness.md)."""
 
 from __future__ import annotations
 

@@ -8,10 +8,10 @@ The normal path:
 4. After the last step, one notice gives the result, tracing stops, and savepoints are taken again.
 
 A difference is reported at once. The run goes on, and its loss is still watched. If that is far worse than the
-witness's, the run is stopped as by a pause, and the witness gets a mark with which `--apply` overrules the stop.
+witness's, the run is stopped as by a pause. The witness then gets a mark, with which `--apply` overrules that.
 
-The comparison ends early, with a result for the steps so far, if a savepoint is forced, a debugger takes over the
-tracing, the next step does not come in time, or our own code fails. Such an error is logged.
+The comparison ends early, with a result for the steps so far, if a savepoint is forced, a debugger takes over
+the tracing, the next step does not come in time, or our own code fails. Such an error is logged.
 """
 
 from __future__ import annotations
