@@ -232,7 +232,7 @@ class Verifier:
             if step.position == position:
                 return index
         self._search_s[route] += time.thread_time() - began
-        if position is None:
+        if position is None and not self._losses.has_doubt:
             self._follower.drop(route)
         elif self._search_s[route] > SEARCH_FREE_S + SEARCH_SHARE * (time.monotonic() - self._started):
             self._give_up_positions(route)
