@@ -1,5 +1,6 @@
 /* reitos run: connects a run with the recorder, if an option asks for it. */
 #include "cli/commands/notebooks/run_choice.h"
+#include "cli/commands/notebooks/run_drill.h"
 #include "cli/commands/notebooks/run_job.h"
 #include "cli/commands/notebooks/run_options.h"
 #include "cli/commands/notebooks/run_script.h"
@@ -13,6 +14,8 @@ static int run_plain(struct run *r, const struct cli *c, struct err *e)
 
 static int run_run(struct cli *c, struct err *e)
 {
+    if (cli_given(c, "drill"))
+        return run_drill(c, e);
     int rc = run_choice_export(c, e);
     if (rc < 0)
         return rc;
@@ -52,7 +55,10 @@ const struct cli_command cli_run = {
                    "a day after the script has finished.\n"
                    "With --resume -- COMMAND, the Python programs that the command starts take "
                    "savepoints in their own interpreters. Their run files are in "
-                   "NAME.resume.d, and -o sets NAME.",
+                   "NAME.resume.d, and -o sets NAME.\n"
+                   "With --drill, a script or command is killed soon after an early savepoint, "
+                   "continued and then paused. The exit code is 0 if the repeated steps match, "
+                   "and otherwise 1. The same command without --drill continues the run.",
     .examples = "reitos run train.ipynb\n"
                 "reitos run train.ipynb -o out/lr3.ipynb -p lr=0.001 -p layers='[64, 32]'\n"
                 "reitos run train.ipynb out.ipynb -p lr 0.001 -r tag 007 -f params.yaml\n"
@@ -60,6 +66,7 @@ const struct cli_command cli_run = {
                 "reitos run overnight.ipynb --resume\n"
                 "reitos run train.py --resume -- --epochs 90\n"
                 "reitos run train.py --resume --from 4 --apply -- --epochs 90 --lr 0.01\n"
+                "reitos run train.py --resume --drill -- --epochs 90\n"
                 "reitos run --resume -- python -m lab.train --epochs 90\n"
                 "reitos run train.ipynb a.ipynb --record --seed 7 --deterministic",
     .options = run_options,

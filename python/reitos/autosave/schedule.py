@@ -66,6 +66,7 @@ class Schedule:
         self.early = False  # a resumable save is due before its time
         self.is_held = False  # only a forced save is due, because a continuation is still being verified
         self.skips_interval = False  # the next resumable save is due as soon as the budget allows it
+        self.is_held = False  # only a forced save is due, because a drill is about to kill the run
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
         self._postponed_until = -math.inf

@@ -72,6 +72,7 @@ CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose e
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
 _active: RunningCell | None = None
+optimizer_steps = 0  # that our hook has seen
 installed: Autosaver | None = None  # in a kernel
 child_programs: ChildPrograms | None = None  # set by the host
 
@@ -88,9 +89,11 @@ def forget_parent_cell() -> None:
 
 
 def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
+    global optimizer_steps
     compiler = getattr(sys.modules["torch"], "compiler", None)
     if getattr(compiler, "is_compiling", bool)():
         return
+    optimizer_steps += 1
     if _active is not None:
         _active.after_optimizer_step()
 
@@ -104,6 +107,13 @@ def _defers_interrupt(frame: types.FrameType) -> bool:
 
 def _step_hooks() -> dict[Any, Any] | None:
     return getattr(sys.modules.get("torch.optim.optimizer"), "_global_optimizer_post_hooks", None)
+
+
+def observe_optimizer_steps() -> None:
+    """Makes `optimizer_steps` count, once PyTorch is imported. For any thread."""
+    hooks = _step_hooks()
+    if hooks is not None and not hooks:  # PyTorch cannot be in the middle of an empty table
+        hooks[STEP_HOOK] = after_optimizer_step
 
 
 class Observer(Protocol):

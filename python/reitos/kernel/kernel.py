@@ -27,6 +27,7 @@ from reitos.kernel import (
     widget_states,
 )
 from reitos.kernel import kernel_hooks as hooks
+from reitos.kernel.cell_drill import Drills
 from reitos.kernel.cell_events import CellEnd, CellStart, RequestEvents, SaveScheduler
 from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.cell_status import CellStatus
@@ -74,6 +75,7 @@ class KernelKeeper(Keeper):
         self.first_request = FirstRequest(self.shell, self.cells, self.notices, self.recovery, self.notebook,
                                           self.autosave.savepoints, self.status_file)
         self.idle = None
+        self.drills = None  # a guest has none
 
     # ---- start ----
 
@@ -145,7 +147,8 @@ class KernelKeeper(Keeper):
         if not self.host.is_guest:
             aside = stepping_aside.SteppingAside(self.host, self.autosave, self.idle, cells, transcript,
                                                  self.status_file)
-            observers.append(aside.on_request)
+            self.drills = Drills(self, self.idle, self.status_file)
+            observers += aside.on_request, self.drills.on_request
             idle_callbacks += ("pre_run_cell", aside.on_pre_run_cell), ("post_run_cell", aside.on_post_run_cell)
             hooks.add_request(kernel, "control", stepping_aside.REQUEST, aside.on_preempt_request)
             hooks.add_request(kernel, "control", widget_states.REQUEST,

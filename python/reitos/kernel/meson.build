@@ -1,5 +1,6 @@
 kernel_files = files(
   '__init__.py',
+  'cell_drill.py',
   'cell_events.py',
   'cell_outcome.py',
   'cell_status.py',

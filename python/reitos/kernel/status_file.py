@@ -82,6 +82,7 @@ class StatusFile:
         self._request: str | None = None
         # A cell has stepped aside, so clients must not hear that it is lost or unfinished.
         self.expects_return = bool(os.environ.pop("REITOS_STEPPED_ASIDE", ""))
+        self.drill: dict[str, Any] | None = None  # the ticket of a drill that is about to kill this process
         saver.version_captured.subscribe(self.record_capture)
         saver.status_changed.subscribe(self.publish)
         if not mark.path:
@@ -171,6 +172,8 @@ class StatusFile:
         is_pausing = cell is not None and (cell.pause.is_pending or cell.pause.error is not None)
         if running and (running.has_status or is_pausing):
             savepoint = _describe_savepoint(running, cell)
+            if savepoint and self.drill:
+                savepoint["drill"] = self.drill
             status["running"] = {"can_continue": savepoint is not None, "pausing": is_pausing,
                                  "savepoint": savepoint,
                                  "detail": running.describe()[:MAX_SOURCE_CHARACTERS]}

@@ -12,6 +12,7 @@ endforeach
 install_data(script_files, install_dir: package_dir / 'script')
 subdir('back')
 subdir('children')
+subdir('drill')
 subdir('front_ends')
 subdir('hook')
 subdir('pausing')

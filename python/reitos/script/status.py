@@ -21,6 +21,7 @@ from reitos.script.pausing.script_pause import ScriptPause
 from reitos.script.run_file import RunFile
 
 if TYPE_CHECKING:
+    from reitos.script.drill.in_program import ProgramDrill
     from reitos.script.run import Run
 
 STREAMS = Patch("sys.stdout.write, sys.stderr.write",
@@ -63,6 +64,7 @@ class ScriptStatus:
         self._output: OutputTail | None = None
         self._publisher: Publisher | None = None
         self._pause: ScriptPause | None = None
+        self._drill: ProgramDrill | None = None
 
     def _is_of_cell(self) -> bool:
         return bool(script.notices_file) or self._file.path.startswith(f"{self._keeper.files.data}/ranks.")
@@ -89,6 +91,9 @@ class ScriptStatus:
         self._publisher = Publisher(keeper.files, keeper.notices, fields, self._output.last_line, self._pause)
         self._publisher.can_save = lambda: bool(keeper.interval)
         self._publisher.publish()
+        if "drill" in (origin := launch_command.parse(launch)):
+            from reitos.script.drill.in_program import ProgramDrill
+            self._drill = ProgramDrill(origin, keeper, self._publisher, self._run.fallback.failures.why)
         keeper.host.timer.call_soon(keeper.host.timer.call_later, TICK_S, self._tick)
         try:
             yield
@@ -100,13 +105,14 @@ class ScriptStatus:
         """Adds the savepoints to the status, and the status to the savepoints. The script is about to run."""
         assert self._publisher and self._output and self._pause
         cell = self._run.cell
-        if cell is None:
-            return
-        cell.execution.origin = self._origin
-        cell.execution.read_last_line = self._output.last_line
-        cell.saved.subscribe(self._publisher.publish)
-        self._pause.attach(cell)
-        self._publisher.cell = cell
+        if cell is not None:
+            cell.execution.origin = self._origin
+            cell.execution.read_last_line = self._output.last_line
+            cell.saved.subscribe(self._publisher.publish)
+            self._pause.attach(cell)
+            self._publisher.cell = cell
+        if self._drill:
+            self._drill.follow(cell, self._run)
 
     def _tick(self) -> None:
         """For the timer's thread."""

@@ -11,7 +11,8 @@
 #include "base/sys.h"
 
 #define COMMAND_MAX 16384
-#define RECORD_MAX 32752 /* REQUEST_OFFSET in python/reitos/autosave/status/record_file.py */
+#define RECORD_MAX 32752     /* REQUEST_OFFSET in python/reitos/autosave/status/record_file.py */
+#define DRILL "REITOS_DRILL" /* see python/reitos/script/drill/attempt.py */
 #define NOT_REPEATED "data|mirror|apply|as-saved|dry-run|json|from"
 
 /* Returns false if the word is not UTF-8. */
@@ -41,8 +42,7 @@ static bool counts_several(const char *variable)
     return value && strtol(value, NULL, 10) > 1;
 }
 
-/* Returns the launcher that has started this `reitos run` as one of several tasks, or NULL. */
-static const char *find_launcher(void)
+const char *run_origin_find_launcher(void)
 {
     if (counts_several("OMPI_COMM_WORLD_SIZE"))
         return "mpirun";
@@ -66,7 +66,7 @@ static json_t *describe_command(const struct cli *c, const char *form)
             return NULL;
     autojson json_t *command =
         json_pack("{s:s,s:s,s:O,s:O,s:s*}", "form", form, "folder", folder, "options", options,
-                  "operands", operands, "launcher", find_launcher());
+                  "operands", operands, "launcher", run_origin_find_launcher());
     if (!command)
         return NULL;
     autofree char *text = json_text(command);
@@ -79,9 +79,10 @@ char *run_origin_describe(const struct cli *c, const char *form, const char *att
     struct utsname host = {0};
     sys_uuid(id);
     uname(&host);
-    autojson json_t *origin = json_pack("{s:s,s:s,s:o*,s:o*,s:o*}", "id", id, "form", form, "host",
-                                        json_string(host.nodename), "attempt", json_string(attempt),
-                                        "command", describe_command(c, form));
+    autojson json_t *origin =
+        json_pack("{s:s,s:s,s:o*,s:o*,s:o*,s:o*}", "id", id, "form", form, "host",
+                  json_string(host.nodename), "attempt", json_string(attempt), "command",
+                  describe_command(c, form), "drill", json_string(sys.env(DRILL)));
     return json_text(origin);
 }
 
@@ -89,6 +90,7 @@ void run_origin_export(const struct cli *c, const char *form, const char *attemp
 {
     autofree char *origin = run_origin_describe(c, form, attempt);
     sys_set_env(RUN_ORIGIN_VARIABLE, origin);
+    unsetenv(DRILL); /* the program's environment is the same with and without a drill */
 }
 
 static const char *state_after(int code)

@@ -9,6 +9,9 @@
 #define RUN_ORIGIN_VARIABLE "REITOS_RUN_ORIGIN"
 #define RUN_EXIT_PAUSED 75 /* EX_TEMPFAIL */
 
+/* Returns the launcher that has started this `reitos run` as one of several tasks, or NULL. */
+const char *run_origin_find_launcher(void);
+
 /* Returns the variable's value, which differs for each call. `form` is "script", "command" or
  * "notebook". `attempt` is the folder of a command's attempt, or NULL. Heap. */
 char *run_origin_describe(const struct cli *c, const char *form, const char *attempt);

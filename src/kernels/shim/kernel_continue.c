@@ -6,6 +6,9 @@
  * to the front of the queue with a ticket in its metadata, and reaches the next process as
  * `%reitos continue`, so clients see one long run. If that command fails, the cell fails.
  *
+ * A kernel that kills itself for `%reitos drill` says so in its status file. Its cell continues
+ * without the option too, and the ticket carries the drill (python/reitos/kernel/cell_drill.py).
+ *
  * After a failover, the next node does the same with what kernel_continue_export() last returned. A
  * cell of a lost job becomes a suspended one instead, so it is not continued if the user cancelled
  * the job.
@@ -184,6 +187,12 @@ static bool has_given_up(const struct kernel_continue *c)
     return c->stalls >= STALLS_MAX || c->crashes >= CRASHES_MAX;
 }
 
+/* Returns the drill for which the process has just killed itself, or NULL. Borrowed. */
+static json_t *find_drill(const struct kernel_continue *c)
+{
+    return c->is_current ? json_object_get(c->savepoint, "drill") : NULL;
+}
+
 static struct jmsg *automatic_request(const struct kernel_continue *c, const struct jmsg *cell,
                                       const char *reason)
 {
@@ -191,6 +200,8 @@ static struct jmsg *automatic_request(const struct kernel_continue *c, const str
         "{s:s,s:s,s:i,s:I,s:f}", "command", json_get_str(c->savepoint, "command", NULL), "reason",
         reason, "crashes", c->crashes, "time", (json_int_t)(sys.wall_us() / 1000000), "cost",
         json_number_value(json_object_get(c->savepoint, "cost")));
+    if (ticket && find_drill(c))
+        json_object_set(ticket, "drill", find_drill(c));
     return suspended_automatic_request(cell, ticket);
 }
 
@@ -200,7 +211,9 @@ bool kernel_continue_requeue(struct kernel *k, const char *reason)
     struct jmsg *cell = execq_running(k->queue);
     bool is_crash = !k->next.cause || !strcmp(k->next.cause, STOP_OUT_OF_MEMORY);
     if (!cell || !c->savepoint || c->overruled || !is_crash ||
-        !json_get_bool(k->spec, "restart", 0) || !auto_continue_is_on(k->host->auto_continue))
+        !json_get_bool(k->spec, "restart", 0))
+        return false;
+    if (!find_drill(c) && !auto_continue_is_on(k->host->auto_continue))
         return false;
     count_crash(c);
     if (has_given_up(c))

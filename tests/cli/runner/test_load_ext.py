@@ -189,7 +189,8 @@ def test_loading_late_and_resuming(machine):
     kernel.run("import json\nearly = [1]\ndef getpass(): return 'typed' + '-by-the-user'\ntoken = getpass()")
     assert "Existing variables are saved too" in kernel.save(f"{LOAD}\nlate = early")
     assert "already loaded" in kernel.run(LOAD)
-    for command in "%reitos restart", "%reitos need gpu=1", "%reitos devices", "%%reitos gpu=1\npass":
+    for command in ("%reitos restart", "%reitos drill", "%reitos need gpu=1", "%reitos devices",
+                    "%%reitos gpu=1\npass"):
         assert "needs the REITOS server" in kernel.run(command, "error")
     kernel.client.shutdown()
     assert kernel.process.wait(DEADLINE) == 0

@@ -56,7 +56,8 @@ def read_process(pid: int) -> Process | None:
     return Process(pid, int(fields[19]), int(fields[1]), int(fields[2]), start.partition(b"(")[2])
 
 
-def _all_processes() -> list[Process]:
+def all_processes() -> list[Process]:
+    """Returns those that are running on this host."""
     pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
     return [process for pid in pids if (process := read_process(pid))]
 
@@ -101,7 +102,7 @@ def of_process(pid: int, launch: str) -> list[Process]:
 def of_srun(launch: str) -> list[Process]:
     """Returns the callers of the command's `srun`, whose tasks are children of Slurm. It ends with them."""
     found = []
-    for process in _all_processes():
+    for process in all_processes():
         if process.name == b"srun":
             found += [each for each in of_process(process.pid, launch) if each.name != b"srun"]
     return found
@@ -118,7 +119,7 @@ def end_leftovers() -> None:
     """Ends what a paused command has started in the background. For a child of its `reitos run`."""
     launch = os.environ.get(ORIGIN_VARIABLE)
     group = os.getpgid(os.getppid())  # a daemon has left it, and may serve others
-    left = [process for process in _all_processes()
+    left = [process for process in all_processes()
             if process.group == group and process.pid != os.getpid() and _launch_of(process) == launch]
     await_end(left, DRAIN_S)
     for process in left:

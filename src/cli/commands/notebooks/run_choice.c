@@ -23,9 +23,9 @@ int run_choice_check_from(const struct cli *c, struct err *e)
     return 0;
 }
 
-static int check_options(const struct cli *c, struct err *e)
+int run_choice_check(const struct cli *c, struct err *e)
 {
-    static const char *const choices[] = {"apply", "as-saved", "dry-run", "from"};
+    static const char *const choices[] = {"apply", "as-saved", "dry-run", "from", "drill"};
     static const char *const writing[] = {"prepare-only", "record",     "seed",
                                           "replay-order", "order-seed", "deterministic"};
     for (size_t i = 0; i < COUNTOF(choices); i++)
@@ -35,9 +35,10 @@ static int check_options(const struct cli *c, struct err *e)
                            choices[i]);
     if (cli_given(c, "apply") && cli_given(c, "as-saved"))
         return err_set(e, ERR_INVALID, "give either --apply or --as-saved");
-    if (cli_given(c, "json") && !cli_given(c, "dry-run"))
-        return err_set(e, ERR_INVALID,
-                       "--json needs --dry-run; put the script's own arguments after --");
+    if (cli_given(c, "json") && !cli_given(c, "dry-run") && !cli_given(c, "drill"))
+        return err_set(
+            e, ERR_INVALID,
+            "--json needs --dry-run or --drill; put the script's own arguments after --");
     for (size_t i = 0; i < COUNTOF(writing); i++)
         if (cli_given(c, "dry-run") && cli_given(c, writing[i]))
             return err_set(e, ERR_INVALID, "--dry-run runs nothing; leave out --%s", writing[i]);
@@ -61,7 +62,7 @@ static void export_answer(const char *answer)
 
 int run_choice_export(const struct cli *c, struct err *e)
 {
-    int rc = check_options(c, e);
+    int rc = run_choice_check(c, e);
     if (rc < 0)
         return rc;
     if (cli_given(c, "apply"))

@@ -9,6 +9,9 @@
 
 #include "cli/core/cli.h"
 
+/* Checks that the options fit together. ERR_INVALID. */
+int run_choice_check(const struct cli *c, struct err *e) WARN_UNUSED;
+
 /* Checks the options, and adds their words to the environment. Call it before threads start. */
 int run_choice_export(const struct cli *c, struct err *e) WARN_UNUSED;
 

@@ -56,7 +56,8 @@ const struct cli_option run_options[] = {
     {"apply", 0, NULL, "with --resume, accept the changes since the savepoint"},
     {"as-saved", 0, NULL, "with --resume, continue without those changes"},
     {"dry-run", 0, NULL, "with --resume, print those changes and run nothing"},
-    {"json", 0, NULL, "with --dry-run, print them as JSON"},
+    {"drill", 0, NULL, "with --resume, kill the run early, continue it, compare and pause it"},
+    {"json", 0, NULL, "with --dry-run or --drill, print the result as JSON"},
     CLI_OPTIONS_END,
 };
 

@@ -1,0 +1,1 @@
+"""`reitos run --resume --drill` (docs/internals/drill.md)."""

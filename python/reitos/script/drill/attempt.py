@@ -1,0 +1,182 @@
+"""One `reitos run --resume` that a drill has started: its processes, their status, and the signals for them.
+
+The drill blocks the signals that concern it, and takes them in wait(). It signals only descendants of that
+command. The store's process, the shim and the daemon have detached themselves, and so are not among them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+import subprocess
+import sys
+import time
+from typing import Any
+
+from reitos.autosave.status import record_file
+from reitos.script.pausing import callers
+from reitos.script.pausing.callers import Process
+
+VARIABLE = "REITOS_DRILL"  # the ID of the attempt; see src/cli/runner/run_origin.c
+STOPPING = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
+RELAYED = {signal.SIGUSR1, signal.SIGUSR2}  # a scheduler's warnings
+SHARED_PROGRAMS = b"reitosd", b"reitos-shim"  # other runs may use one that the command has started
+POLL_S = 0.1
+LISTING_S = 1  # between two searches for new processes
+STOP_S = 300  # for the last savepoint
+LEFTOVERS_S = 5
+DEATH_S = 120  # a process that holds a GPU is slow to die
+PR_SET_PDEATHSIG = 1
+SI_KERNEL = 0x80  # the terminal has sent the signal, and so to the program too
+
+Record = dict[str, Any]
+
+
+class Interrupted(Exception):
+    """The drill has received a signal to stop."""
+
+    def __init__(self, number: int, has_reached_program: bool) -> None:
+        super().__init__(number)
+        self.number = number
+        self.has_reached_program = has_reached_program
+
+
+class Signals:
+    """Blocks the signals that stop a drill or are meant for its program, unless the caller ignores them."""
+
+    def __init__(self) -> None:
+        self._awaited = {number for number in STOPPING | RELAYED if signal.getsignal(number) != signal.SIG_IGN}
+        self.inherited_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._awaited)
+
+    def wait(self, seconds: float) -> int | None:
+        """Returns a signal that is to be relayed, or None after `seconds`. Raises Interrupted."""
+        received = signal.sigtimedwait(self._awaited, seconds)
+        if received is None or received.si_signo not in self._awaited:
+            return None
+        if received.si_signo in STOPPING:
+            raise Interrupted(received.si_signo, received.si_code == SI_KERNEL)
+        return received.si_signo
+
+
+def _read_first_environment() -> dict[bytes, bytes]:
+    """Returns the environment of `reitos run`. Python has changed its own if the locale is "C"."""
+    with open("/proc/self/environ", "rb") as file:
+        entries = [entry.partition(b"=") for entry in file.read().split(b"\0")]
+    return {name: value for name, equals, value in entries if name and equals}
+
+
+def _find_descendants(roots: set[Process]) -> set[Process]:
+    """Returns those of the processes that are running, with all their descendants."""
+    running = [each for each in callers.all_processes() if each.name not in SHARED_PROGRAMS]
+    identities = {(each.pid, each.birth) for each in roots}
+    found = [each for each in running if (each.pid, each.birth) in identities]
+    for parent in found:
+        found += [each for each in running if each.parent == parent.pid and each not in found]
+    return set(found)
+
+
+class Attempt:
+    """Starts `command`. With `is_quiet`, its standard output goes to standard error. Raises OSError."""
+
+    def __init__(self, name: str, command: list[str], data: str, signals: Signals, is_quiet: bool) -> None:
+        self._id = f"{name}-{os.urandom(8).hex()}"
+        self._folder = f"{data}/{record_file.FOLDER}"
+        self._signals = signals
+        self._records: dict[str, Record] = {}
+        self._modified_ns = self._list_status_files()
+        self._listed_at = 0.0
+        drill = os.getpid()
+
+        def prepare_child() -> None:
+            ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # as if `reitos run` itself were killed
+            if os.getppid() != drill:
+                os._exit(1)
+            signal.pthread_sigmask(signal.SIG_SETMASK, signals.inherited_mask)
+
+        self.started_at = time.time()
+        self._child = subprocess.Popen(
+            command, env={**_read_first_environment(), VARIABLE.encode(): self._id.encode()}, close_fds=False,
+            stdout=sys.stderr if is_quiet else None, preexec_fn=prepare_child)  # noqa: PLW1509 - one thread
+        first = callers.read_process(self._child.pid)
+        self._processes = {first} if first else set()  # they stay known if their parent ends
+
+    # ---- following it ----
+
+    @property
+    def exit_code(self) -> int | None:
+        """That of the command, or the negative number of a signal. None if wait() has not seen its end."""
+        return self._child.returncode
+
+    def _list_status_files(self) -> dict[str, int]:
+        """Returns when each status file was modified."""
+        found = {}
+        with contextlib.suppress(FileNotFoundError), os.scandir(self._folder) as entries:  # no run has started
+            for entry in entries:
+                with contextlib.suppress(FileNotFoundError):  # it has expired
+                    found[entry.path] = entry.stat().st_mtime_ns
+        return found
+
+    def read_status(self) -> dict[str, Record]:
+        """Returns the latest status of each run that this attempt has started, by the path of its file."""
+        for path, modified_ns in self._list_status_files().items():
+            if modified_ns != self._modified_ns.get(path):
+                record = record_file.read(path)
+                if (record.get("drill") or {}).get("attempt") == self._id:
+                    self._records[path] = record
+        return dict(self._records)
+
+    def _list_processes(self) -> set[Process]:
+        self._processes = _find_descendants(self._processes)
+        self._listed_at = time.monotonic()
+        return self._processes
+
+    def has_process(self, record: Record) -> bool:
+        """Returns whether a run's process is a running descendant of the command."""
+        if record["host"] != os.uname().nodename:
+            return False
+        return (record["pid"], record["birth"]) in {(each.pid, each.birth) for each in self._list_processes()}
+
+    def wait(self) -> None:
+        """Waits for a moment, and then updates `exit_code`. Raises Interrupted."""
+        if time.monotonic() - self._listed_at >= LISTING_S:
+            self._list_processes()
+        if number := self._signals.wait(POLL_S):
+            self._child.send_signal(number)
+        self._child.poll()
+
+    # ---- ending it ----
+
+    def kill(self) -> bool:
+        """Kills all processes, without letting one react to another's end. Returns whether all have ended."""
+        stopped: dict[int, Process] = {}
+        deadline = time.monotonic() + LEFTOVERS_S  # those of another user do not stop, and may keep forking
+        while time.monotonic() < deadline:
+            new = [each for each in self._list_processes() if each.pid not in stopped]
+            if not new:
+                break
+            for process in sorted(new, key=lambda each: (each.birth, each.pid)):
+                process.send(signal.SIGSTOP)
+                stopped[process.pid] = process
+        for process in stopped.values():
+            process.send(signal.SIGKILL)
+        callers.await_end(list(stopped.values()), DEATH_S)
+        with contextlib.suppress(subprocess.TimeoutExpired):  # the result reports it
+            self._child.wait(DEATH_S)
+        return self.exit_code is not None and not self._list_processes()
+
+    def stop(self, has_signal: bool = False) -> None:
+        """Lets the program save and exit, and kills what is left. A further signal cuts that short.
+
+        With `has_signal`, the terminal has interrupted the program already.
+        """
+        self._list_processes()
+        if not has_signal:
+            self._child.terminate()
+        deadline = time.monotonic() + STOP_S
+        with contextlib.suppress(Interrupted):
+            while self.exit_code is None and time.monotonic() < deadline:
+                self.wait()
+            callers.await_end(list(self._list_processes()), LEFTOVERS_S)
+        self.kill()
