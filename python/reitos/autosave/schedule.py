@@ -64,9 +64,8 @@ class Schedule:
         self.interrupting = False  # likewise, and the cell is interrupted there; see interruption.py
         self.preempting = False  # likewise, and the process may end there; see preemption.py
         self.early = False  # a resumable save is due before its time
-        self.is_held = False  # only a forced save is due, because a continuation is still being verified
+        self.is_held = False  # only a forced save is due, during a verification and before a drill's kill
         self.skips_interval = False  # the next resumable save is due as soon as the budget allows it
-        self.is_held = False  # only a forced save is due, because a drill is about to kill the run
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
         self._postponed_until = -math.inf

@@ -68,6 +68,9 @@ class Report:
     pause_refusal: str = ""
 
     def _find_worst(self) -> Rank:
+        for rank in self.ranks:
+            if rank.verification and rank.verification["stopped"]:
+                return rank
         return min(self.ranks, key=lambda rank: WORST_FIRST.index(rank.state))
 
     @property

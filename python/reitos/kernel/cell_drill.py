@@ -25,7 +25,7 @@ from reitos.autosave.continued_output import AUTOMATIC
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.service import BATCH
 from reitos.drill import comeback
-from reitos.drill.report import ATTEMPT_HOURS, FINISHED, PAUSED, RUNNING, Rank, Report, list_versions
+from reitos.drill.report import ATTEMPT_HOURS, FINISHED, PAUSED, RUNNING, STOPPED, Rank, Report, list_versions
 from reitos.drill.savepoint import IMPOSSIBLE, READY, DrillSavepoint
 from reitos.ipython_api import UsageError
 from reitos.kernel.keeper import Keeper
@@ -79,7 +79,7 @@ class CellDrill:
         savepoint.chosen.subscribe(lambda: self._check_losses(savepoint, idle))
         savepoint.start()
         self._keeper.notices.show(message("drill-started"), False)
-        self._keeper.host.timer.schedule(lambda: self._await_ready(cell, savepoint, status_file))
+        self._keeper.host.timer.schedule(lambda: self._await_ready(savepoint, status_file))
 
     def _check_losses(self, savepoint: DrillSavepoint, idle: Idle) -> None:
         """For the main thread, at the savepoint."""
@@ -89,15 +89,16 @@ class CellDrill:
             savepoint.close()
             self._report.failure = message("drill-would-lose", losses="; ".join(reasons))
 
-    def _await_ready(self, cell: RunningCell, savepoint: DrillSavepoint, status_file: StatusFile) -> None:
+    def _await_ready(self, savepoint: DrillSavepoint, status_file: StatusFile) -> None:
         """For the timer's thread."""
+        cell = self._cell
         if self._ending.locked():
             return
         if savepoint.state == IMPOSSIBLE:
             self._report.failure = message("drill-no-savepoint", why=savepoint.obstacle)
             self._end(RUNNING)
         elif self._report.failure:
-            self._pause(cell)
+            self._pause()
         elif savepoint.state == READY and not cell.is_engaged and not cell.schedule.is_forced():
             self._kill(savepoint, status_file)
         elif time.monotonic() >= self._deadline:
@@ -105,7 +106,7 @@ class CellDrill:
             self._report.failure = message("drill-no-savepoint", why=why)
             self._end(RUNNING)
         else:
-            self._keeper.host.timer.call_later(POLL_S, self._await_ready, cell, savepoint, status_file)
+            self._keeper.host.timer.call_later(POLL_S, self._await_ready, savepoint, status_file)
 
     def _kill(self, savepoint: DrillSavepoint, status_file: StatusFile) -> None:
         """Kills this process, unless the cell has just ended. For the timer's thread."""
@@ -128,33 +129,24 @@ class CellDrill:
         elif not cell.execution.continued_from:
             self._report.failure = message("drill-not-continued", end=message("drill-savepoint-gone"))
         else:
-            comeback.await_loop(cell, lambda now: setattr(rank, "return_s", now - ticket["killed_at"]),
-                                has_ended=self._ending.locked)
-            self._keeper.host.timer.schedule(lambda: self._await_result(cell))
+            comeback.follow(cell, on_loop=lambda now: setattr(rank, "return_s", now - ticket["killed_at"]),
+                            on_compared=self._on_compared, has_ended=self._ending.locked)
 
     def _read_verification(self) -> None:
-        if not self._report.ranks or self._report.has_result:
-            return
-        if verification := self._cell.execution.verification:
+        verification = self._cell.execution.verification
+        if self._report.ranks and verification:
             self._report.ranks[0].verification = verification.to_record()
 
-    def _await_result(self, cell: RunningCell) -> None:
+    def _on_compared(self) -> None:
         """For the timer's thread."""
-        if self._ending.locked():
-            return
         self._read_verification()
-        if self._report.has_result and cell.resumption is None:
-            self._pause(cell)
-        elif time.monotonic() >= self._deadline:
-            self._report.failure = message("drill-comparison-late", hours=ATTEMPT_HOURS)
-            self._pause(cell)
-        else:
-            self._keeper.host.timer.call_later(POLL_S, self._await_result, cell)
+        self._pause()
 
     # ---- ending ----
 
-    def _pause(self, cell: RunningCell) -> None:
+    def _pause(self) -> None:
         """Asks the cell to pause, and follows that up. For the timer's thread."""
+        cell = self._cell
         if self._ending.locked() or cell.pause.error is not None:
             return
         if not self._has_asked_to_pause:
@@ -164,7 +156,7 @@ class CellDrill:
             self._end(RUNNING)
             return
         cell.poll()
-        self._keeper.host.timer.call_later(POLL_S, self._pause, cell)
+        self._keeper.host.timer.call_later(POLL_S, self._pause)
 
     def _describe_early_end(self, error: BaseException | None) -> str:
         if self._cell.pause.error is not None:
@@ -187,7 +179,7 @@ class CellDrill:
         if is_paused:
             self._end(PAUSED)
         else:
-            self._end(self._report.run if error else FINISHED)
+            self._end(STOPPED if error else FINISHED)
 
     def _end(self, run: str) -> None:
         """Shows the report, once. For any thread."""

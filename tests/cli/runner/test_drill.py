@@ -37,6 +37,11 @@ for thing.step in range(10**9):
     loss = 1 / (1 + thing.step)
     time.sleep(0.02)
 """
+IS_VERIFIED = """
+def is_verified():
+    from reitos.kernel import current
+    return getattr(current.keeper.execution.verification, "state", "") == "verified"
+"""
 OBSTRUCTED = """
 import socket, time
 server = socket.create_server(("127.0.0.1", 0))
@@ -96,6 +101,25 @@ def test_hidden_state_fails_the_drill(cli):
     assert status["verification"]["state"] == "differs"
     assert f"The drill failed. {status['verification']['text']}\n" in out
     assert out.endswith("The run is paused. The same command without --drill continues it.\n")
+
+
+@pytest.mark.extended
+def test_damage_is_not_saved_over_the_savepoint(cli):
+    script = TRAIN.replace("SHARDS", "0").replace("HIDDEN", "0").replace("0.02", "0.4")
+    script = script.replace("weight = 0.0", "weight, pid = 0.0, os.getpid()")
+    script = script.replace("loss = 1 /", "loss = (1 if pid == os.getpid() else 1e6) /")
+    (cli.work / "train.py").write_text(script)
+    report = json.loads(drill(cli, *DRILL, "--json", rc=1).out)
+    assert (report["result"], report["run"]) == ("differs", "stopped")
+    assert report["cause"]["text"].endswith("repeat the command with --apply.")
+
+
+@pytest.mark.extended
+def test_program_that_finishes_after_its_repeated_steps_passes(cli):
+    script = TRAIN.replace("SHARDS", "0").replace("HIDDEN", "0")
+    script = script.replace('os.path.exists(os.environ["HOME"] + "/enough")', "is_verified()")
+    (cli.work / "train.py").write_text(IS_VERIFIED + script)
+    assert drill(cli, *DRILL, rc=0).out.endswith("then finished by itself, so there is nothing to continue.\n")
 
 
 def test_command_is_killed_with_its_shell_and_a_second_drill_continues_it(cli):

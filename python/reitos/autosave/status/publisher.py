@@ -29,7 +29,7 @@ from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.common.notices import Notices
 from reitos.wording.losses import code_of
-from reitos.wording.messages import message
+from reitos.wording.messages import CELL, SCRIPT, message, render
 
 FORMAT = 1
 TICK_S = 1
@@ -51,6 +51,15 @@ def _count_gpus(is_rank: bool) -> int:
     if gate.released():
         return 0
     return min(gate.count_devices(), 1) if is_rank else gate.count_devices()  # each rank sees the whole lease
+
+
+def _describe_verification(cell: RunningCell) -> Record | None:
+    """Returns the field `verification`, whose advice differs for a script."""
+    verification = cell.execution.verification
+    if verification is None:
+        return None
+    text = render(verification.text, SCRIPT if cell.host.is_script else CELL)
+    return verification._replace(text=text).to_record()
 
 
 class Publisher:
@@ -144,7 +153,7 @@ class Publisher:
         record["execution"] = execution.key
         verdict = execution.verdict
         record["protection"] = {"state": verdict.state, "code": code_of(verdict.why)} if verdict else None
-        record["verification"] = execution.verification.to_record() if execution.verification else None
+        record["verification"] = _describe_verification(cell)
         record["witnessed_steps"] = execution.witnessed_steps
         if execution.last_taken is None:
             return

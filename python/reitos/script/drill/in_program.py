@@ -48,8 +48,9 @@ class ProgramDrill:
             return
         self._publish(has_continued=run.has_continued)
         if not self._origin["drill"].startswith(BEFORE_KILL):
-            comeback.await_loop(cell, lambda now: self._publish(returned_at=now),
-                                has_ended=lambda: not self._publisher.is_active)
+            comeback.follow(cell, on_loop=lambda now: self._publish(returned_at=now),
+                            on_compared=lambda: self._publish(has_compared=True),
+                            has_ended=lambda: not self._publisher.is_active)
             return
         savepoint = DrillSavepoint(cell, self._keeper, is_leader=not run.ranks or run.ranks.job.rank == 0)
         savepoint.expects_training |= _is_shell_command(self._origin)

@@ -88,6 +88,7 @@ class Drill:
         self._is_quiet = is_quiet
         self._signals = Signals()
         self._attempt: Attempt | None = None
+        self._paths: list[str] = []  # the status files of the killed ranks
 
     def run(self) -> None:
         """Fills in `report`. No process of the command is left afterwards."""
@@ -108,7 +109,7 @@ class Drill:
             first = self._start(BEFORE_KILL)
             ranks = self._await_ready(first)
             self._kill(first, ranks)
-            self._compare(self._start(AFTER_KILL), list(ranks))
+            self._compare(self._start(AFTER_KILL))
         except StartedOver as failure:
             assert self._attempt
             self.report.failure = reason_of(failure)
@@ -118,6 +119,8 @@ class Drill:
             self.report.failure = reason_of(failure)
         if self._attempt:
             self._pause(self._attempt)
+        if self._attempt and self.report.has_result:  # damage may have stopped the run since
+            self._note_results(self._attempt)
 
     def _start(self, name: str) -> Attempt:
         self._signals.wait(0)
@@ -186,21 +189,25 @@ class Drill:
 
     def _kill(self, attempt: Attempt, ranks: Records) -> None:
         self.report.ranks = [Rank(record["drill"]["savepoint"]) for record in ranks.values()]
+        self._paths = list(ranks)
         if not attempt.kill():
             raise DrillFailed(message("drill-not-killed"))
         script.report(message("drill-killed", where=self.report.ranks[0].savepoint["where"]))
 
     # ---- step 3 ----
 
-    def _compare(self, attempt: Attempt, paths: list[str]) -> None:
+    def _compare(self, attempt: Attempt) -> None:
+        paths = self._paths
         records: Records = {}
         for records in self._follow(attempt, ATTEMPT_HOURS * 3600):
             _require_loaded(records)
-            for path, rank in zip(paths, self.report.ranks, strict=True):
-                if path in records:
-                    self._note_status(rank, records[path], attempt.started_at)
-            if self.report.has_result:
-                return
+            if any(path in records and records[path]["drill"].get("has_continued") is False for path in paths):
+                raise StartedOver(message("drill-started-over"))
+            self._note_results(attempt)
+            if all(path in records and records[path]["drill"].get("has_compared") for path in paths):
+                break
+        if self.report.has_result:
+            return
         if attempt.exit_code is None:
             raise DrillFailed(message("drill-comparison-late", hours=ATTEMPT_HOURS))
         cause = _describe_end(attempt.exit_code, records)
@@ -208,15 +215,14 @@ class Drill:
             cause = message("drill-not-continued", end=cause)
         raise DrillFailed(cause)
 
-    @staticmethod
-    def _note_status(rank: Rank, record: Record, started_at: float) -> None:
-        has_continued = record["drill"].get("has_continued")  # None while it loads
-        if has_continued is False:
-            raise StartedOver(message("drill-started-over"))
-        if has_continued:
-            rank.verification = record.get("verification")
-        if returned_at := record["drill"].get("returned_at"):
-            rank.return_s = returned_at - started_at
+    def _note_results(self, attempt: Attempt) -> None:
+        records = attempt.read_status()
+        for path, rank in zip(self._paths, self.report.ranks, strict=True):
+            if path not in records or not records[path]["drill"].get("has_continued"):
+                continue
+            rank.verification = records[path].get("verification")
+            if returned_at := records[path]["drill"].get("returned_at"):
+                rank.return_s = returned_at - attempt.started_at
 
     # ---- step 4 ----
 
