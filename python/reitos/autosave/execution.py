@@ -404,6 +404,7 @@ class AutosaveRecord(Savepoint):
         if obstacle is not None:
             details["obstacle_message"] = to_record(obstacle)
         details.update(self._execution.describe_log())
+        self.undo_log = details.get("undo_log", "")
         if self._execution.describe_run:
             details["run"] = self._execution.describe_run()
         if isinstance(obstacle, Inexact):

@@ -7,6 +7,7 @@
 #include "base/io/loop.h"
 #include "history/lineage_own.h"
 #include "history/retention.h"
+#include "history/witnesses.h"
 #include "state/forget.h"
 #include "state/version.h"
 
@@ -29,6 +30,7 @@ struct forgetting {
     struct store_batch *batch; /* of the rewriting; then one that began when all was written */
     int alone;                 /* saves that were under way then had ended before the collection */
     int waited;                /* ms, for these */
+    bool has_witnesses;        /* they could not be deleted */
     json_int_t freed;
     struct state_forget f;
     json_t *mentioned, *unreadable, *family; /* family: the lineage's record */
@@ -147,6 +149,8 @@ static void on_collected(void *arg, const struct err *e, const json_t *result)
     }
     if (e)
         remains = e->msg;
+    else if (g->has_witnesses)
+        remains = "the metadata store could not delete the witnesses, which may have samples";
     else if (held)
         remains = "a save in progress may need them";
     else if (json_get_int(result, "stuck", 0))
@@ -178,6 +182,13 @@ static void collect(void *arg)
 
 static void start(struct forgetting *g);
 
+static void on_witnesses_erased(void *arg, const struct err *e)
+{
+    struct forgetting *g = arg;
+    g->has_witnesses = e != NULL;
+    collect(g);
+}
+
 static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct forgetting *g = arg;
@@ -193,7 +204,9 @@ static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)
     } else {
         lineages_rewritten(g->conf.lineages, g->lineage);
         g->batch = store_begin(g->conf.store);
-        collect(g);
+        /* Any witness may have samples of a variable. That of a version goes with it. */
+        witnesses_collect(g->conf.lineages, g->conf.version ? NULL : g->lineage,
+                          on_witnesses_erased, g);
     }
 }
 

@@ -23,6 +23,7 @@
  *                         budget_since: earlier versions are from a release without a budget
  *                         evicted: when its latest state was removed to free space
  *                         last_run: see history/last_run.h
+ *                         witnessed: see history/witnesses.h, also for witness/<id>/<log>
  *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced, autosave} number: ten digits;
  *                         time in microseconds; keep: only of versions that are needed for a replay
  * A version is published by one transaction on the records of its kernel, its lineage and itself.
@@ -136,7 +137,8 @@ void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int
                   publish_cb cb, void *arg);
 /* The same, and updates the lineage's names of autosaves. `save`, the kernel's message, is borrowed
  * and may be NULL. In its `autosaves`, {name: true} assigns the name to this autosave, and
- * {name: false} removes it. Its `timeline` is a name of history/timeline.h. */
+ * {name: false} removes it. Its `timeline` is a name of history/timeline.h, and its
+ * `undo_log` one of history/witnesses.h. */
 void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
                        json_t *save, publish_cb cb, void *arg);
 /* The field `origin` of the next version's chunk, from which a repair rebuilds its records. `save`

@@ -9,6 +9,7 @@
 #include "history/head_own.h"
 #include "history/last_run.h"
 #include "history/timeline.h"
+#include "history/witnesses.h"
 
 #define TRACK_US 10000000
 #define AUTOSAVES_MAX 16 /* names per lineage */
@@ -21,6 +22,7 @@ struct publish {
     char *branch;
     json_t *lineage, *kernel; /* as they will be */
     json_t *save;             /* see head_publish_save(); may be NULL */
+    json_t *unwitnessed;      /* the logs whose witnesses it deletes */
     publish_cb cb;
     void *arg;
 };
@@ -34,6 +36,7 @@ static void publish_end(struct publish *p, const struct err *e)
     json_decref(p->lineage);
     json_decref(p->kernel);
     json_decref(p->save);
+    json_decref(p->unwitnessed);
     free(p->branch);
     free(p);
 }
@@ -164,6 +167,8 @@ static void plan(struct publish *p)
     if (!json_object_get(p->lineage, "budget_since"))
         json_object_set_new(p->lineage, "budget_since", json_integer(sys.wall_us()));
     plan_autosave_names(p);
+    json_decref(p->unwitnessed);
+    p->unwitnessed = witnesses_apply_save(p->lineage, p->save);
     timeline_apply_save(p->lineage, p->save, p->number, sys.wall_us());
     if (p->flags & PUBLISH_AUTOSAVE) {
         p->kernel = head_record(h, h->at, h->branch, p->seq, h->covered);
@@ -220,7 +225,12 @@ static void publish_write(struct publish *p)
     autofree char *nkey = record_key("notebook", h->path ? h->path : "");
     char *text[3] = {0};
     size_t n = 0;
-    struct meta_change c[4];
+    size_t deletions = json_array_size(p->unwitnessed);
+    autofree struct meta_change *c = xcalloc(deletions + 4, sizeof *c);
+    while (n < deletions) {
+        const char *log = json_string_value(json_array_get(p->unwitnessed, n));
+        c[n++] = (struct meta_change){witness_key(h->id, log), NULL, 0, META_ANY};
+    }
     c[n++] = (struct meta_change){vkey, version, strlen(version), 0};
     c[n++] = change(lkey, &text[0], p->lineage, h->lineages.revision);
     c[n++] = change(kkey, &text[1], p->kernel, h->kernels.revision);
@@ -229,6 +239,8 @@ static void publish_write(struct publish *p)
     meta_txn(h->ls->m, c, n, on_published, p);
     for (size_t i = 0; i < COUNTOF(text); i++)
         free(text[i]);
+    for (size_t i = 0; i < deletions; i++)
+        free((char *)c[i].key);
 }
 
 /* A write that was in doubt has taken place: the kernel's record is ours as it is now, and the next

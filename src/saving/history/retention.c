@@ -13,40 +13,13 @@
 #include "history/timeline.h"
 #include "history/timeline_space.h"
 #include "history/undo_logs.h"
+#include "history/witnesses.h"
 #include "store/ceiling.h"
 #include "store/remote.h"
 #include "store/tops.h"
 
-#define HOUR_US ((int64_t)3600 * 1000000)
-#define DAY_US (24 * HOUR_US)
+#define DAY_US ((int64_t)86400 * 1000000)
 #define CHANGES_MAX 512 /* of one transaction */
-
-/* ---- the plan ---- */
-
-/* Versions of one slot stand for one another; slots of what is not thinned are never equal. */
-static int64_t slot_of(int64_t time_us, int64_t now_us)
-{
-    int64_t age = now_us - time_us;
-    if (age < DAY_US)
-        return -1;
-    return age < 7 * DAY_US ? time_us / HOUR_US : -2 - time_us / DAY_US;
-}
-
-size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char *pinned,
-                      int64_t now_us, unsigned char *drop)
-{
-    size_t gone = 0;
-    int64_t later = -1; /* slot of the next newer version that is thinned */
-    for (size_t i = n; i-- > 0;) {
-        int64_t slot = n - i <= RETENTION_NEWEST ? -1 : slot_of(v[i].time_us, now_us);
-        int thinned = slot != -1 && (slot == later || v[i].coalesced);
-        drop[i] = (thinned || v[i].autosave) && !pinned[i];
-        gone += drop[i];
-        if (!v[i].coalesced && !v[i].autosave) /* neither can stand in for other versions */
-            later = slot;
-    }
-    return gone;
-}
 
 /* ---- one run ---- */
 
@@ -269,12 +242,20 @@ static void collected(void *arg)
 
 /* ---- thinning ---- */
 
+static void on_witnesses_collected(void *arg, const struct err *e)
+{
+    struct run *r = arg;
+    if (e)
+        log_warn("cannot remove the witnesses of savepoints", "reason", e->msg, NULL);
+    loop_work(r->conf.loop, collect, collected, r);
+}
+
 static void thinned(struct run *r)
 {
     if (r->e.code)
         run_end(r);
     else
-        loop_work(r->conf.loop, collect, collected, r);
+        witnesses_collect(r->conf.lineages, NULL, on_witnesses_collected, r);
 }
 
 static void on_dropped(void *arg, int rc, const struct meta_kv *kv, size_t n)

@@ -43,6 +43,8 @@ static uv_poll_t *poll_start(uv_loop_t *loop, int fd, uv_poll_cb cb, void *arg)
 
 void statechan_free_conn(struct conn *c)
 {
+    statechan_write_witnesses(c);
+    statechan_drop_witnesses(c);
     list_remove(&c->link);
     head_release(c->head);
     tree_cache_clear(&c->cache);
@@ -255,6 +257,8 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
         return on_stream(c, m, fds, nfds);
     if (!strcmp(op, "probe"))
         return on_probe(c, fds, nfds);
+    if (!strcmp(op, "witness"))
+        return statechan_take_witness(c, m);
     if (!strcmp(op, "ask"))
         return on_request(c, m, STATEJOB_ASK, "id");
     if (!strcmp(op, "at"))

@@ -6,6 +6,7 @@
 #include "history/head_own.h"
 #include "history/lineage_own.h"
 #include "history/statechan_conn.h"
+#include "history/witnesses.h"
 #include "mirror/mirror.h"
 
 static void on_answer(void *arg, const struct err *e, json_t *answer,
@@ -52,8 +53,21 @@ static void answer_mirror(void *arg)
     on_answer(j, NULL, answer, &j->image);
 }
 
+static void on_witness(void *arg, const struct err *e, const char *stored)
+{
+    struct statejob *j = arg;
+    const char *held = statechan_find_witness(j->owner, json_get_str(j->question, "name", ""));
+    autojson json_t *answer = json_pack("{s:s?}", "text", held ? held : stored);
+    on_answer(j, e, answer, &j->image);
+}
+
 void statechan_start_ask(struct conn *c, struct statejob *j)
 {
+    if (!strcmp(json_get_str(j->question, "what", ""), "witness")) {
+        witness_get(c->sc->conf.lineages, head_lineage(c->head),
+                    json_get_str(j->question, "name", ""), on_witness, j);
+        return;
+    }
     if (!strcmp(json_get_str(j->question, "what", ""), "mirror")) {
         loop_work(c->sc->conf.loop, NULL, answer_mirror, j);
         return;

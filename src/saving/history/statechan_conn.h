@@ -27,6 +27,15 @@ struct statechan {
     int64_t quiet_until_us; /* monotonic; notify-command is not run again before */
 };
 
+/* Two exact savepoints have names, and a third may be on its way. */
+#define HELD_WITNESSES_MAX 3
+
+struct held_witness {
+    char *log;       /* NULL: this place is free */
+    char *text;      /* NULL: the metadata store has the last one */
+    bool is_written; /* the metadata store has some text of it */
+};
+
 struct conn {
     struct list link;
     struct statechan *sc;
@@ -63,6 +72,9 @@ struct conn {
     uv_poll_t *parked_poll;
     struct statejob *successor; /* takes its place if it is withdrawn; NULL: none */
     uint64_t withdrawn_seq;     /* of the last parked save, if it was withdrawn; otherwise 0 */
+
+    struct held_witness witnesses[HELD_WITNESSES_MAX];
+    int64_t witnessed_us; /* when the last one was written, monotonic */
 };
 
 /* ---- statechan.c: the socket ---- */
@@ -112,6 +124,14 @@ void statechan_fail_save(struct statejob *j);
 void statechan_fail_ask(struct statejob *j);
 /* Verifies a version's arrays, after copying to the local disk what is only in the mirror. */
 void statechan_start_check(struct conn *c, const struct chunk_id *body);
+
+/* ---- statechan_witness.c: witnesses on their way to the metadata store ---- */
+
+int statechan_take_witness(struct conn *c, const json_t *m); /* -1: the message is malformed */
+void statechan_write_witnesses(struct conn *c);              /* those that are due */
+/* Returns a text that has not been written yet, or NULL. Borrowed. */
+const char *statechan_find_witness(struct conn *c, const char *log);
+void statechan_drop_witnesses(struct conn *c); /* from memory */
 
 /* ---- statechan_report.c: notifications ---- */
 

@@ -27,6 +27,7 @@
 #include "history/statecheck.h"
 #include "history/statecodes.h"
 #include "mirror/mirror.h"
+#include "store/remote.h"
 
 #define LOG_INTERVAL_US 10000000
 
@@ -96,6 +97,8 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     json_object_set_new(m, "probe", json_true());
     json_object_set_new(m, "shared_stream", json_true());
     json_object_set_new(m, "successors", json_true());
+    if (remote_of(c->sc->conf.store))
+        json_object_set_new(m, "witnesses", json_true());
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     json_object_set_new(m, "write_budget", json_integer(write_budget(&c->sc->conf)));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));

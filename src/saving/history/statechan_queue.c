@@ -25,6 +25,7 @@ void statechan_end_job(struct conn *c, struct statejob *j)
     statejob_free(j);
     c->njobs--;
     c->working = 0;
+    statechan_write_witnesses(c);
     statechan_update_polling(c);
     sc->ending++;
     list_foreach(it, &sc->conns)

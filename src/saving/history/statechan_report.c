@@ -100,6 +100,7 @@ void statechan_report_mirror(void *arg)
         struct conn *c = container_of(it, struct conn, link);
         if (c->njobs && c->fd >= 0 && mirror_is_downloading(sc->conf.store))
             statechan_send(c, json_pack("{s:s}", "op", "downloading"));
+        statechan_write_witnesses(c);
         if (!c->mirror)
             continue;
         json_t *status = mirror_notebook_status(sc->conf.store, head_lineage(c->head));
@@ -198,7 +199,9 @@ void statechan_rewritten(const struct statechan *sc, const char *lineage)
     list_foreach(it, (struct list *)&sc->conns)
     {
         struct conn *c = container_of(it, struct conn, link);
-        if (c->head && !strcmp(head_lineage(c->head), lineage))
-            statechan_send(c, json_pack("{s:s}", "op", "rewritten"));
+        if (!c->head || strcmp(head_lineage(c->head), lineage) != 0)
+            continue;
+        statechan_drop_witnesses(c);
+        statechan_send(c, json_pack("{s:s}", "op", "rewritten"));
     }
 }

@@ -126,6 +126,8 @@ static void on_spread(void *arg, const struct err *e)
         flags |= PUBLISH_AUTOSAVE;
     if (json_get_bool(j->question, "unchanged", 0))
         flags |= PUBLISH_UNCHANGED;
+    if (!remote_of(j->store)) /* only a mirror needs witnesses */
+        json_object_del(j->question, "undo_log");
     head_publish_save(c->head, &j->body, j->seq, flags, j->question, on_published, j);
 }
 

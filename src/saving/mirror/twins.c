@@ -180,6 +180,9 @@ static char *lineage_of(const char *key, const json_t *record)
     }
     if (after_prefix(key, "lineage/") || after_prefix(key, "file/"))
         return xstrdup(strchr(key, '/') + 1);
+    const char *witness = after_prefix(key, "witness/");
+    if (witness)
+        return xstrndup(witness, strcspn(witness, "/"));
     return versions_parse_key(key, &number);
 }
 

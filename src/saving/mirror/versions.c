@@ -168,6 +168,14 @@ static void unite_runs(struct family f, json_t *winner, const json_t *loser)
     json_object_set_new(winner, "last_run", run);
 }
 
+/* A witness is kept only while its log is listed (history/witnesses.h). */
+static void unite_witnessed(json_t *winner, const json_t *loser)
+{
+    json_t *logs = json_deep_copy(json_object_get(loser, "witnessed"));
+    json_object_update(logs, json_object_get(winner, "witnessed"));
+    json_object_set_new(winner, "witnessed", logs); /* does nothing if the loser has none */
+}
+
 void versions_unite_names(const json_t *versions, const char *lineage, json_t *winner,
                           const json_t *loser)
 {
@@ -184,6 +192,7 @@ void versions_unite_names(const json_t *versions, const char *lineage, json_t *w
                            json_integer_value(number));
         }
     }
+    unite_witnessed(winner, loser);
     unite_runs(f, winner, loser);
     if (!json_object_get(loser, "deleted")) /* one machine still uses the notebook */
         json_object_del(winner, "deleted");

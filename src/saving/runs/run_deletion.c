@@ -12,6 +12,7 @@
 #include "history/child_runs.h"
 #include "history/lineage_own.h"
 #include "history/timeline.h"
+#include "history/witnesses.h"
 #include "runs/run_files.h"
 #include "runs/run_json.h"
 #include "runs/run_state.h"
@@ -222,6 +223,14 @@ static void on_files_removed(void *arg)
         finish(d);
 }
 
+static void on_witnesses_removed(void *arg, const struct err *e)
+{
+    struct run_deletion *d = arg;
+    if (e) /* the next garbage collection tries again */
+        log_warn("cannot remove the witnesses of a deleted run", "reason", e->msg, NULL);
+    loop_work(d->conf.loop, remove_files, on_files_removed, d);
+}
+
 static void on_changed(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct run_deletion *d = arg;
@@ -240,7 +249,7 @@ static void on_changed(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (count)
         meta_txn(d->conf.lineages->m, next, count, on_changed, d);
     else
-        loop_work(d->conf.loop, remove_files, on_files_removed, d);
+        witnesses_collect(d->conf.lineages, NULL, on_witnesses_removed, d);
 }
 
 void run_deletion_apply(struct run_deletion *d, const struct retention_conf *c, retention_cb cb,

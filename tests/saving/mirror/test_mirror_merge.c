@@ -226,6 +226,41 @@ static void test_three_lineages_of_one_notebook_are_one_history(void **state)
     }
 }
 
+/* Gives the machine's lineage one savepoint with a witness, under the same name on all machines. */
+static void witness(struct machine *m)
+{
+    json_t *lineage = get(m, "lineage");
+    autofree char *lineage_key = xasprintf("lineage/%s", m->lineage);
+    autofree char *key = xasprintf("witness/%s/log-%s", m->lineage, m->name);
+    json_object_set_new(lineage, "witnessed", json_pack("{s:s}", strrchr(key, '/') + 1, "key"));
+    put(m, lineage_key, lineage);
+    put(m, key, json_pack("{s:s}", "text", m->name));
+}
+
+static void test_witnesses_of_twins_are_united_and_deleted(void **state)
+{
+    struct machine *a = *state, *b = a + 1;
+    b->lineage = "M";
+    for (struct machine *m = a; m <= b; m++) {
+        open_notebook(m, "cell");
+        save(m);
+        witness(m);
+    }
+    pull(a, b);
+    pull(b, a);
+    for (struct machine *m = a; m <= b; m++) {
+        autojson json_t *lineage = get(m, "lineage");
+        assert_int_equal(json_object_size(json_object_get(lineage, "witnessed")), 2);
+    }
+    assert_non_null(json_object_get(records(a), "witness/L/log-b"));
+    assert_null(json_object_get(records(a), "witness/M/log-b"));
+    assert_int_equal(json_object_del(records(b), "witness/M/log-a"), 0);
+    manifest_see(b->state, b->name, ++now);
+    pull(a, b);
+    assert_null(json_object_get(records(a), "witness/L/log-a"));
+    assert_non_null(json_object_get(records(a), "witness/L/log-b"));
+}
+
 static void test_another_notebook_at_the_same_path_keeps_its_own_history(void **state)
 {
     struct machine *a = *state, *b = a + 1;
@@ -264,6 +299,7 @@ int main(void)
         TEST(test_an_old_disk_does_not_bring_back_what_was_pruned),
         TEST(test_a_version_in_use_survives_pruning_elsewhere),
         TEST(test_three_lineages_of_one_notebook_are_one_history),
+        TEST(test_witnesses_of_twins_are_united_and_deleted),
         TEST(test_another_notebook_at_the_same_path_keeps_its_own_history),
         TEST(test_every_truncation_of_a_manifest_is_refused),
     };

@@ -41,6 +41,7 @@ class Cell:
     may_defer = False  # it may stay in shared memory (daemon/save_queue.py)
     replaces_deferred = False  # it is the successor of a savepoint there, which is otherwise written first
     timeline_name = ""  # of an autosave: reitos.state.common.timeline
+    undo_log = ""  # of an autosave: the name of its log, and of its witness (daemon/witness_store.py)
     drops_timeline = False  # of the executions whose names it removes, which nobody can go back in
 
     def __init__(self, source, began, result, host):

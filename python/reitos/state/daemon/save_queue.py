@@ -205,6 +205,8 @@ class SaveQueue:
             request.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
         if save.cell.timeline_name:
             request["timeline"] = save.cell.timeline_name
+        if save.cell.undo_log:
+            request["undo_log"] = save.cell.undo_log
         if save.cell.drops_timeline:
             request["script"] = True
         if save.cell.unchanged:

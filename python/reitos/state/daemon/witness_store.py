@@ -37,7 +37,8 @@ class WitnessStore:
         channel = link.channel
         if channel is None or not link.welcomed or not link.mine() or not self._saver.keeps_witnesses:
             return
-        if len(text) > TEXT_MAX or not channel.offer({"op": "witness", "name": name, "text": text}):
+        is_valid = len(text) <= TEXT_MAX and text.isascii()  # the store would end the connection otherwise
+        if not is_valid or not channel.offer({"op": "witness", "name": name, "text": text}):
             link.log(f"the witness {name} ({len(text)} bytes) was not sent to the store")
 
     def fetch(self, name: str) -> str | None:
