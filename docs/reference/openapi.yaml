@@ -37,6 +37,7 @@ components:
         last_line: {type: string, nullable: true, description: "of its output"}
         loss: {type: object, nullable: true, description: "{name, value} of its last savepoint; value is a number, or the string nan, inf or -inf"}
         protection: {type: object, nullable: true, description: "its verdict: {state, code}"}
+        verification: {type: object, nullable: true, description: "whether the steps that it repeated after continuing match: {state, code, text, steps, stopped}, the worst of its ranks; state is pending, verified, close, differs or not-verified; null unless it has continued"}
         active_at: {type: string, format: date-time, nullable: true, description: "when it last saved or reported"}
         saved_at: {type: string, format: date-time, nullable: true, description: "of its last save, which may be in memory only"}
         durable_at: {type: string, format: date-time, nullable: true, description: "of its last stored save"}

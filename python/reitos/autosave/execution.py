@@ -197,6 +197,13 @@ class Execution:
             return f"{self._describe_savepoints()} {advise(verdict.why)}"
         return f"{self._describe_savepoints()} {verdict.describe()}"
 
+    def describe_verification(self) -> str:
+        """Returns how the steps that it has repeated compare. Call it only if it has a verification."""
+        assert self.verification
+        if self.verification.has_stopped:
+            return message("status-continued-and-stopped", count=self.count, result=self.verification.text)
+        return message("status-continued", count=self.count, result=self.verification.text)
+
     def _describe_savepoints(self) -> str:
         if self.inexact:
             text = f"Cell [{self.count}] needs `%reitos continue --inexact` because {self.inexact}."

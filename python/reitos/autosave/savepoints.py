@@ -274,6 +274,7 @@ class Savepoints:
         self.offered: Autosave | None = None  # after a crash or stop, until its cell saves again or finishes
         self.running: Execution | None = None
         self.unfinished: Execution | None = None  # the last one that failed after a savepoint
+        self._continued: Execution | None = None  # the last one that ended with a verification
         self.interrupted_by_stop = False  # from any thread: a cell that catches this interrupt has not finished
         self.has_stopped_early = False  # the cell that is ending has not finished, even if it succeeds
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
@@ -343,6 +344,10 @@ class Savepoints:
         assert execution is not None
         finished = succeeded and not self.interrupted_by_stop and not self.has_stopped_early
         self.has_stopped_early = False
+        if execution.verification:
+            self._continued = execution
+        elif execution.has_saved:
+            self._continued = None
         if execution.has_saved or self._is_continued:
             self._last_run = execution.began, execution.key
         repeated = "" if self._is_continued else self._find_repeated(execution)
@@ -496,10 +501,19 @@ class Savepoints:
             return found
         raise Refusal(message("savepoint-of-earlier-run", time=found.time, owner=owner, version=found.version))
 
+    def find_continued(self) -> Execution | None:
+        """Returns the execution with the latest verification, unless another has taken a savepoint since."""
+        running = self.running
+        if running and running.verification:
+            return running
+        return None if running and running.has_saved else self._continued
+
     def status(self) -> list[str]:
         """For `%reitos status`, which may itself be the running cell."""
         executions = [self.running, self.unfinished]
         lines = [each.describe() for each in executions if each and each.has_status]
         if self.offered and not lines:
             lines.append(f"Cell [{self.offered.count}] did not finish. {self.offered.offer()}.")
+        if continued := self.find_continued():
+            lines.append(continued.describe_verification())
         return lines

@@ -183,6 +183,10 @@ class StatusFile:
             if cell and cell.long_interval.text:
                 status["running"]["long_interval"] = {"minutes": cell.long_interval.minutes,
                                                       "detail": cell.long_interval.text[:MAX_SOURCE_CHARACTERS]}
+        continued = self._autosave.savepoints.find_continued()
+        if continued and (verification := continued.verification):
+            text = verification.text[:MAX_SOURCE_CHARACTERS]
+            status["verification"] = {**verification.to_record(), "text": text}
         if self.unfinished.status:
             status["unfinished"] = self.unfinished.status
         if self.expects_return:

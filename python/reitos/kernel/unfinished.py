@@ -65,7 +65,12 @@ class Unfinished:
         return replace(entry.savepoint, needs_number=True)
 
     def describe(self) -> str | None:
-        """For `%reitos status`."""
+        """Returns the lines of `%reitos status` about the unfinished cell, if there is one."""
+        text = self._describe_offer()
+        continued = self._savepoints.find_continued()
+        return f"{text}\n  {continued.describe_verification()}" if text and continued else text
+
+    def _describe_offer(self) -> str | None:
         entry = self._entry
         if entry is None or entry.savepoint is None:
             return None

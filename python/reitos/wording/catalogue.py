@@ -780,6 +780,8 @@ TEXTS = {
     "status-cell-saving": "[{count}] is being saved: {size}",
     "status-cell-unsaved": "[{count}] was NOT saved: {why}",
     "status-changes-unsaved": "Later changes are NOT saved: {why}",
+    "status-continued": "Cell [{count}] has continued. {result}",
+    "status-continued-and-stopped": "Cell [{count}] has continued, and was stopped. {result}",
     "status-disconnected": "The REITOS server does not answer. Saving resumes when it does.",
     "status-excluded-names": "Excluded from saving: {names}",
     "status-last-saved": "Last saved cell: [{count}]",

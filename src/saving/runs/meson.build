@@ -9,5 +9,6 @@ runs_lib = static_library('runs',
   'run_state.c',
   'run_status.c',
   'run_table.c',
+  'run_verification.c',
   dependencies: history)
 runs = declare_dependency(link_with: runs_lib, dependencies: history)

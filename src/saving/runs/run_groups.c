@@ -113,6 +113,28 @@ bool run_groups_are_peers(const struct run_history *a, const struct run_history 
     return !strcmp(step, other);
 }
 
+bool run_groups_is_rank_of_job(const struct run_history *first, const struct run_history *member)
+{
+    if (member == first)
+        return true;
+    if (!run_groups_are_peers(first, member))
+        return false;
+    json_int_t size = json_integer_value(run_state_origin(first, "ranks"));
+    long rank = run_files_rank(member->records.path);
+    return rank > run_files_rank(first->records.path) && (size == 0 || rank < size);
+}
+
+bool run_groups_is_current(const struct run *run, const struct run_history *member)
+{
+    if (run_groups_are_peers(run->reporter, member))
+        return run_groups_is_rank_of_job(run->reporter, member);
+    if (run_groups_are_peers(run->lead, member))
+        return run_groups_is_rank_of_job(run->lead, member);
+    if (member->records.parent)
+        return member->state.active_us >= run_status_time_us(run->lead->state.status, "started_at");
+    return !strcmp(run->state, "finished") || is_marked_done(member);
+}
+
 static struct run_history *find_lowest_rank(const struct run *run, struct run_history *h)
 {
     for (size_t i = 0; i < run->count; i++) {

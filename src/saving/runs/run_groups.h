@@ -26,5 +26,10 @@ struct run *run_groups_make(const struct run_catalog *c, size_t *ret_count);
 void run_groups_free(struct run *runs, size_t count);
 /* Returns whether they are the same history, or ranks of one step. */
 bool run_groups_are_peers(const struct run_history *a, const struct run_history *b);
+/* Returns whether `member` is a rank of the job whose lowest one is `first`. A start with another
+ * number of ranks is refused, but leaves empty histories. */
+bool run_groups_is_rank_of_job(const struct run_history *first, const struct run_history *member);
+/* Returns whether a member takes part in the run's present start, and is not left from another. */
+bool run_groups_is_current(const struct run *run, const struct run_history *member);
 
 #endif

@@ -9,6 +9,7 @@
 #include "base/formats/utf8.h"
 #include "runs/run_files.h"
 #include "runs/run_state.h"
+#include "runs/run_verification.h"
 
 json_t *run_json_text(const char *text)
 {
@@ -171,20 +172,8 @@ static void add_progress(json_t *row, const struct run *run)
     const json_t *loss = json_object_get(h->saves.savepoint.autosave, "loss");
     json_object_set_new(row, "loss", describe_loss(loss));
     json_object_set_new(row, "protection", describe_protection(h));
+    json_object_set_new(row, "verification", run_verification_describe(run));
     set_time(row, "active_at", run->active_us);
-}
-
-/* Returns whether `member` is a rank of the job whose lowest one is `first`. A start with another
- * number of ranks is refused, but leaves empty histories. */
-static bool is_rank_of_job(const struct run_history *first, const struct run_history *member)
-{
-    if (member == first)
-        return true;
-    if (!run_groups_are_peers(first, member))
-        return false;
-    json_int_t size = json_integer_value(run_state_origin(first, "ranks"));
-    long rank = run_files_rank(member->records.path);
-    return rank > run_files_rank(first->records.path) && (size == 0 || rank < size);
 }
 
 /* A job is only as safe as its slowest rank. */
@@ -194,7 +183,7 @@ static void add_ages(json_t *row, const struct run *run)
     int64_t durable_us = INT64_MAX, mirrored_us = INT64_MAX;
     size_t ranks = 0;
     for (size_t i = 0; i < run->count; i++) {
-        if (!is_rank_of_job(h, run->members[i]))
+        if (!run_groups_is_rank_of_job(h, run->members[i]))
             continue;
         durable_us = MIN(durable_us, run_saves_latest(run->members[i])->time_us);
         mirrored_us = MIN(mirrored_us, run->members[i]->saves.mirrored.time_us);

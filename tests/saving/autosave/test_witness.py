@@ -221,6 +221,9 @@ def test_cell_is_verified(server, magic):
     notebook.run_until_killed(magic + program().removeprefix(SETUP))
     assert witness_notices(notebook.run("%reitos continue")) == ["witness-verified"]
     assert notebook.value("__import__('sys').gettrace()") == "None"
+    assert "has continued. Verified: the 5 repeated steps match." in notebook.run("%reitos status").text
+    status = notebook.server.api("GET", f"reitos/api/kernels/{notebook.kid}/status", expect=200).json()
+    assert status["report"]["verification"]["state"] == "verified"
     notebook.close()
 
 
@@ -231,6 +234,7 @@ def test_damaged_cell_is_stopped(server):
     stopped = notebook.run("%reitos continue", status="error")
     assert witness_notices(stopped) == ["witness-differs", "witness-damage"]
     assert [message["content"]["ename"] for message in stopped.of("error")] == ["RunStopped"]
+    assert "has continued, and was stopped. Stopped: in repeated step 4" in notebook.run("%reitos status").text
     assert "done" in notebook.run("%reitos continue --apply").text
     notebook.close()
 

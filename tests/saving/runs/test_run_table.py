@@ -14,7 +14,7 @@ import pytest
 from cli import PYTHON, Cli, code
 from long_cells import CUES, LongCellNotebook, install_cues, start_daemon
 from meta_records import records
-from run_status import await_status
+from run_status import await_status, read_all
 from s3_server import client_env
 from waiting import DEADLINE, wait_until
 
@@ -162,6 +162,43 @@ def test_odd_text_other_hosts_and_damage(cli):
     cli("store", "verify")
     cli("runs", "delete", other["id"])
     assert not list(cli.work.glob("*.resume"))
+
+
+def verification(state, text="", stopped=False):
+    return {"state": state, "code": None, "text": text, "steps": 3, "stopped": stopped}
+
+
+def test_the_worst_verification_of_a_jobs_steps(cli):
+    (cli.work / "prepare.py").write_text("print('prepared')")
+    (cli.work / "job.sh").write_text(f"set -e\n{PYTHON} prepare.py\n{PYTHON} train.py job\n")
+    cli("run", "--resume", "--", "sh", "job.sh", rc=128 + signal.SIGKILL)
+    settle(cli)
+    row = rows(cli)["job"]
+    assert row["verification"] is None and "CONTINUED" not in cli("runs").out
+    assert "Continued" not in cli("runs", "show", "job").out
+    earlier, = ({"id": each} for each in row["histories"] if each != row["id"])
+
+    close = verification("close", "Close.")
+    edit_status(cli, earlier, verification=close)
+    edit_status(cli, row, verification=verification("verified"))
+    assert rows(cli)["job"]["verification"]["state"] == "verified", "that step may be left from another start"
+    step, = (status["step"] for status in read_all(cli.data) if status["state"] == "finished")
+    Path(f"{step}.done").touch()
+    assert rows(cli)["job"]["verification"] == close
+    edit_status(cli, row, verification=verification("pending"))  # its process is gone
+    assert rows(cli)["job"]["verification"]["code"] == "runs-ended-unverified"
+    assert " not verified " in cli("runs").out
+    edit_status(cli, row, host="elsewhere", boot="other")
+    assert " being compared " in cli("runs").out
+    edit_status(cli, row, verification={"state": 7, "text": []})
+    assert rows(cli)["job"]["verification"] == close
+
+    damage = verification("differs", "Differs: \x1b[2J%s\n", stopped=True)
+    edit_status(cli, row, verification=damage)
+    assert cli.json("runs", "show", "job")["verification"] == damage
+    header, line, notice = cli("runs").out.splitlines()
+    assert line.index("differs, stopped") == header.index("CONTINUED") and notice == "job: Differs: ?[2J%s?"
+    assert "Continued differs, stopped\n          Differs: ?[2J%s?\n" in cli("runs", "show", "job").out
 
 
 def test_steps_are_one_run_and_a_sweep_is_several(cli):

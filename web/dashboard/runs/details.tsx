@@ -11,7 +11,7 @@ import { Continue } from './continue';
 import { ExportVariable } from './export';
 import { isActive, pathOf, type Run, type RunDetails } from './run';
 import { Savepoints } from './savepoints';
-import { Protection, State } from './status';
+import { Continued, Protection, State } from './status';
 import { useHasTerminals } from './terminal';
 
 const POLL_MS = 2000;
@@ -91,6 +91,7 @@ export function RunDialog({ row, revision, onAction, onClose }: Props): JSX.Elem
         <h2 id="run">{run.name}</h2>
         <State run={run} />
         <Protection run={run} />
+        <Continued run={run} />
         <small className="summary">{formatPosition(run.position)}</small>
         {run.notebook && <a href={`lab/tree/${run.notebook.split('/').map(encodeURIComponent).join('/')}`}>Open the notebook</a>}
         {isActive(run) && <button onClick={pause}>Pause</button>}
@@ -98,6 +99,7 @@ export function RunDialog({ row, revision, onAction, onClose }: Props): JSX.Elem
         <button ref={closeButton} onClick={close}>Close</button>
       </div>
       <p className="note">{run.path}</p>
+      {run.verification?.text && <p className="note">{run.verification.text}</p>}
       {run.pause_obstacle && <Problem>Last request to pause: {run.pause_obstacle}</Problem>}
       {run.error && <Problem>{run.error}</Problem>}
       {error && <Problem>Cannot read this run: {error}.</Problem>}

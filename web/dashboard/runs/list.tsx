@@ -9,7 +9,7 @@ import { Card, Problem, Table } from '../components';
 import { usePages } from '../pages';
 import { RunDialog } from './details';
 import { isActive, type Run, type RunList } from './run';
-import { LossValue, Protection, State } from './status';
+import { Continued, LossValue, Protection, State } from './status';
 
 const POLL_MS = 3000;
 const PAGE_ROWS = 10;
@@ -53,7 +53,7 @@ function RunTable({ list, shown, onOpen }: { list: RunList; shown: Run[]; onOpen
             {run.loss && <small className="line">{run.loss.name} <LossValue loss={run.loss} /></small>}
           </td>
           <td className="last-line" title={run.error ?? run.last_line ?? undefined}>{run.error ?? run.last_line}</td>
-          <td><Protection run={run} /></td>
+          <td><Protection run={run} /><Continued run={run} /></td>
           <td>
             {run.only_in_mirror ? 'only in the mirror' : <Age time={run.durable_at} now={list.now} />}
             {(list.mirror || run.mirrored_at) && <small className="line">mirror: <Age time={run.mirrored_at} now={list.now} /></small>}

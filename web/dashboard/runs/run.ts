@@ -1,6 +1,7 @@
 /** A run as the API describes it (docs/reference/openapi.yaml). */
 import type { Loss } from '../../common/loss';
 import type { LossPoint } from '../../common/savepoint-tree';
+import type { Verification } from '../../common/verification';
 
 export interface Run {
   id: string;
@@ -20,6 +21,8 @@ export interface Run {
   loss: Loss | null;
   last_line: string | null;
   protection: { state: string; code: string | null } | null;
+  /** Null unless it has continued. */
+  verification: Verification | null;
   /** Whether it has a savepoint to continue from. */
   unfinished: boolean;
   damaged: boolean;

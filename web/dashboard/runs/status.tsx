@@ -1,7 +1,8 @@
-/** A run's state, progress and protection, as the list and the run's dialog show them. */
+/** A run's state, progress, protection and verification, as the list and the run's dialog show them. */
 import React from 'react';
 
 import { formatLoss, type Loss } from '../../common/loss';
+import { summarizeVerification } from '../../common/verification';
 import { Badge, type Tone } from '../components';
 import { isActive, type Run } from './run';
 
@@ -27,4 +28,10 @@ export function Protection({ run }: { run: Run }): JSX.Element | null {
   if (!run.unfinished) return <Badge tone="warning">no savepoint yet</Badge>;
   if (state === 'checked') return <Badge tone="good">protected</Badge>;
   return <Badge tone="neutral">saved, not checked</Badge>;
+}
+
+export function Continued({ run }: { run: Run }): JSX.Element | null {
+  if (!run.verification) return null;
+  const { tone, label } = summarizeVerification(run.verification);
+  return <div title={run.verification.text}><Badge tone={tone}>continued: {label}</Badge></div>;
 }

@@ -4,6 +4,7 @@ import { ServerConnection } from '@jupyterlab/services';
 
 import { type Lease, readReply, type Tenant } from '../../common/api';
 import type { Loss } from '../../common/loss';
+import type { Verification } from '../../common/verification';
 
 const TIMEOUT_MS = 30_000;
 const SLOW_TIMEOUT_MS = 600_000;
@@ -92,6 +93,8 @@ export interface KernelStatus {
     recovery: Recovery | null;
     autosave?: Autosave;
     unfinished?: Unfinished;
+    /** Of the last cell that has continued in this process. */
+    verification?: Verification;
     /** Once a savepoint of the running cell has been due. */
     running?: {
       can_continue: boolean;

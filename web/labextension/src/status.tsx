@@ -5,6 +5,7 @@ import React from 'react';
 
 import { holdsGpu, isWaiting, type Tenant } from '../../common/api';
 import { formatBytes, formatTime, plural } from '../../common/format';
+import { summarizeVerification, type Verification } from '../../common/verification';
 import { reportFailure } from './actions';
 import type { KernelStatus, Mirror } from './api';
 import type { StatusMonitor } from './monitor';
@@ -106,6 +107,11 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
   };
 }
 
+function describeVerification(verification: Verification): Indication {
+  const { tone, label } = summarizeVerification(verification);
+  return { tone, label: `Continued: ${label}`, detail: verification.text };
+}
+
 function describeTenant({ state, running, memory, checkpointable }: Tenant): Indication {
   const size = formatBytes(memory);
   if (state !== 'resident') {
@@ -172,9 +178,11 @@ export class StatusItem extends ReactWidget {
     if (!status) return <></>;
     if (error) return <Indicator tone="bad" label="REITOS unreachable" detail={error} onClick={this.showHistory} />;
     const lease = describeLease(status);
+    const verification = status.report?.verification;
     return (
       <>
         <Indicator {...describeSave(panel, status)} onClick={this.showHistory} />
+        {verification && <Indicator {...describeVerification(verification)} onClick={this.showHistory} />}
         {mirror && <Indicator {...describeMirror(mirror)} onClick={this.showHistory} />}
         {lease && <Indicator {...lease} onClick={this.showDashboard} />}
       </>

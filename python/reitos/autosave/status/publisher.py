@@ -77,7 +77,8 @@ class Publisher:
         self._pid = os.getpid()
         self._lock = threading.RLock()  # never take that of `files` while holding it
         self._file: RecordFile | None = None
-        self._record = {"format": FORMAT, "state": "running", "started_at": time.time(), **fields}
+        self._record = {"format": FORMAT, "state": "running", "started_at": time.time(), "verification": None,
+                        **fields}
         self._written: Record = {}
         self._written_at = 0.0
         self._last_taken_at = 0.0
@@ -153,7 +154,8 @@ class Publisher:
         record["execution"] = execution.key
         verdict = execution.verdict
         record["protection"] = {"state": verdict.state, "code": code_of(verdict.why)} if verdict else None
-        record["verification"] = _describe_verification(cell)
+        if verification := _describe_verification(cell):  # it outlasts its cell in a batch notebook
+            record["verification"] = verification
         record["witnessed_steps"] = execution.witnessed_steps
         if execution.last_taken is None:
             return

@@ -87,6 +87,20 @@ static json_t *format_loss(const json_t *loss)
     return value ? json_incref(value) : json_null();
 }
 
+static json_t *format_verification(const json_t *run)
+{
+    const json_t *verification = json_object_get(run, "verification");
+    const char *state = json_get_str(verification, "state", NULL);
+    if (!state)
+        return json_null();
+    if (!strcmp(state, "pending"))
+        state = "being compared";
+    else if (!strcmp(state, "not-verified"))
+        state = "not verified";
+    return json_sprintf("%s%s", state,
+                        json_get_bool(verification, "stopped", 0) ? ", stopped" : "");
+}
+
 static json_t *format_run(const json_t *run)
 {
     json_t *row = json_copy((json_t *)run);
@@ -94,6 +108,7 @@ static json_t *format_run(const json_t *run)
     json_object_set_new(row, "id", json_sprintf("%.8s", json_get_str(run, "id", "")));
     json_object_set_new(row, "verdict",
                         json_string(json_get_bool(run, "damaged", 0) ? "damaged" : verdict));
+    json_object_set_new(row, "continued", format_verification(run));
     if (json_get_bool(run, "pausing", 0))
         json_object_set_new(row, "state", json_string("pausing"));
     if (!json_get_bool(run, "only_in_mirror", 0))
@@ -171,20 +186,36 @@ static void print_table(json_t *rows, const struct cli_column *columns, size_t c
 
 static void print_runs(const json_t *runs, bool has_mirror)
 {
-    static const struct cli_column all[] = {{"id", "ID", 0},           {"name", "NAME", 0},
-                                            {"state", "STATE", 0},     {"position", "POSITION", 0},
-                                            {"verdict", "VERDICT", 0}, {"saved", "SAVED", 1},
-                                            {"mirrored", "MIRROR", 1}, {"gpus", "GPUS", 1},
-                                            {"size", "SIZE", 1}};
+    static const struct cli_column all[] = {
+        {"id", "ID", 0},           {"name", "NAME", 0},
+        {"state", "STATE", 0},     {"position", "POSITION", 0},
+        {"verdict", "VERDICT", 0}, {"continued", "CONTINUED", 0},
+        {"saved", "SAVED", 1},     {"mirrored", "MIRROR", 1},
+        {"gpus", "GPUS", 1},       {"size", "SIZE", 1}};
+    autojson json_t *rows = json_array();
+    bool has_continued = false;
+    for (size_t i = 0; i < json_array_size(runs); i++) {
+        json_t *row = format_run(json_array_get(runs, i));
+        has_continued |= json_is_string(json_object_get(row, "continued"));
+        json_array_append_new(rows, row);
+    }
     struct cli_column columns[COUNTOF(all)];
     size_t count = 0;
-    for (size_t i = 0; i < COUNTOF(all); i++)
-        if (has_mirror || strcmp(all[i].key, "mirrored") != 0)
+    for (size_t i = 0; i < COUNTOF(all); i++) {
+        if (!has_mirror && !strcmp(all[i].key, "mirrored"))
+            continue;
+        if (has_continued || strcmp(all[i].key, "continued") != 0)
             columns[count++] = all[i];
-    autojson json_t *rows = json_array();
-    for (size_t i = 0; i < json_array_size(runs); i++)
-        json_array_append_new(rows, format_run(json_array_get(runs, i)));
+    }
     print_table(rows, columns, count);
+}
+
+static void print_difference(const json_t *run)
+{
+    const json_t *verification = json_object_get(run, "verification");
+    if (!strcmp(json_get_str(verification, "state", ""), "differs"))
+        runs_print_line(stdout, MSG_RUNS_VERIFICATION_TEXT, json_get_str(run, "name", ""),
+                        json_get_str(verification, "text", ""));
 }
 
 static void print_unsaved_cells(const json_t *run)
@@ -198,8 +229,10 @@ void runs_print_list(const json_t *list)
 {
     const json_t *runs = json_object_get(list, "runs");
     print_runs(runs, json_is_object(json_object_get(list, "mirror")));
-    for (size_t i = 0; i < json_array_size(runs); i++)
+    for (size_t i = 0; i < json_array_size(runs); i++) {
         print_unsaved_cells(json_array_get(runs, i));
+        print_difference(json_array_get(runs, i));
+    }
 }
 
 static void print_field(const char *label, const char *text)
@@ -230,6 +263,9 @@ void runs_print_details(const json_t *run)
     print_field("Run", json_get_str(run, "path", json_get_str(run, "name", NULL)));
     print_field("State", json_get_str(run, "state", NULL));
     print_field("Error", json_get_str(run, "error", NULL));
+    autojson json_t *continued = format_verification(run);
+    print_field("Continued", json_string_value(continued));
+    print_field("", json_get_str(json_object_get(run, "verification"), "text", NULL));
     print_command(json_object_get(run, "command"));
     print_field("Launcher", json_get_str(run, "launcher", NULL));
     print_field("Folder", json_get_str(run, "folder", NULL));

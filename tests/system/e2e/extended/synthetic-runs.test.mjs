@@ -21,11 +21,13 @@ const CURVES = {
   single: [0],
   undefined: ['nan', 'nan']
 };
+const DAMAGE = { state: 'differs', text: 'Differs: <img src=x> is 7, and was 1.', stopped: true };
 const runs = Array.from({ length: 1000 }, (_, index) => ({
   id: `id${index}`, name: `sweep-${index}.py`, kind: 'script', path: `/project/sweep-${index}.py`, notebook: null,
   state: index === 700 ? 'running' : STATES[index % STATES.length], position: `epoch=${index} step=120`,
   loss: { name: 'loss', value: 0.31 }, last_line: '<img src=x> '.repeat(10), protection: { state: 'checked' }, unfinished: true,
-  durable_at: EARLIER, mirrored_at: EARLIER, only_in_mirror: index === 1, gpus: Number(index === 700), bytes: 2 ** 20
+  durable_at: EARLIER, mirrored_at: EARLIER, only_in_mirror: index === 1, gpus: Number(index === 700), bytes: 2 ** 20,
+  verification: index === 0 ? DAMAGE : null
 }));
 const daemon = new Daemon();
 let browser;
@@ -71,6 +73,7 @@ test('of 1,000 runs, the running one comes first, and the sizes add up', async (
   await page.getByLabel('Filter runs').fill('sweep-99');
   await page.getByText('0 running, 11.0 MiB in all').waitFor();
   await page.getByLabel('Filter runs').fill('');
+  assert.equal(await page.getByTitle(DAMAGE.text).textContent(), 'continued: differs, stopped');
   await assertAccessible(page, 'html');
   assert.equal(await page.locator('img').count(), 0);
 });
@@ -89,6 +92,7 @@ test('every point of an awkward curve can be clicked in a narrow plot', async ()
 test('a run that went back twice has two abandoned branches, which keys reach', async () => {
   await openWith(attempt(CURVES.exploding), attempt([0.9, 1.8], 11, 5), attempt([0.5, 0.42, 0.4, 0.37], 13, 5));
   assert.equal(await run.point('abandoned').count(), 7);
+  await run.dialog.getByText(DAMAGE.text).waitFor();
   const [first, second] = await Promise.all([1, 2].map(version => run.point(`Version ${version},`).boundingBox()));
   assert.ok(second.y - first.y > 30, 'a loss of 1e30 does not flatten the rest');
   await press(run.dialog, 'Delete');
