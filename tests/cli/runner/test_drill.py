@@ -134,6 +134,13 @@ def test_command_is_killed_with_its_shell_and_a_second_drill_continues_it(cli):
     assert (cli.work / "after").read_text() == "\n"
 
 
+@pytest.mark.extended
+def test_command_that_removes_its_run_file_starts_over(cli):
+    (cli.work / "job.sh").write_text(f"rm -f job.resume.d/*.resume\n{PYTHON} train.py\n")
+    out = drill(cli, "run", "--resume", "--drill", "--", "sh", "job.sh", rc=1).out
+    assert "The drill failed. After the kill, the script started from its first line." in out
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.extended)])
 def test_signal_leaves_a_run_that_continues(cli, number):
     write_script(cli, hidden="(time.sleep(0.5) or 0)")

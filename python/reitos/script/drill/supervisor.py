@@ -89,6 +89,7 @@ class Drill:
         self._signals = Signals()
         self._attempt: Attempt | None = None
         self._paths: list[str] = []  # the status files of the killed ranks
+        self._run_files: set[str] = set()  # of all killed runs that have a savepoint, such as the ranks' parent
 
     def run(self) -> None:
         """Fills in `report`. No process of the command is left afterwards."""
@@ -190,6 +191,8 @@ class Drill:
     def _kill(self, attempt: Attempt, ranks: Records) -> None:
         self.report.ranks = [Rank(record["drill"]["savepoint"]) for record in ranks.values()]
         self._paths = list(ranks)
+        killed = _live(attempt.read_status()).values()
+        self._run_files = {record["run_file"] for record in killed if record.get("saved_at")}
         if not attempt.kill():
             raise DrillFailed(message("drill-not-killed"))
         script.report(message("drill-killed", where=self.report.ranks[0].savepoint["where"]))
@@ -201,8 +204,9 @@ class Drill:
         records: Records = {}
         for records in self._follow(attempt, ATTEMPT_HOURS * 3600):
             _require_loaded(records)
-            if any(path in records and records[path]["drill"].get("has_continued") is False for path in paths):
-                raise StartedOver(message("drill-started-over"))
+            for record in records.values():
+                if record["run_file"] in self._run_files and record["drill"].get("has_continued") is False:
+                    raise StartedOver(message("drill-started-over"))
             self._note_results(attempt)
             if all(path in records and records[path]["drill"].get("has_compared") for path in paths):
                 break
