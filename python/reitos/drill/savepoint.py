@@ -38,7 +38,7 @@ PATIENCE_S = 5  # in loops, for a program that is not expected to train
 TRAINING_PATIENCE_S = 300  # for one that is
 LASTING_OBSTACLE_S = 5
 OTHER_OBSTACLE_S = 600  # it may end with the epoch
-STEPS_WANTED = 10
+STEPS_WANTED = 8  # a witness has no more of a loop without a position
 STEPS_S = 60  # after which a single step will do
 CHOICES_MAX = 3  # savepoints that no step has followed
 

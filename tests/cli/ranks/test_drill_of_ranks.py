@@ -40,7 +40,7 @@ def drill(job, command, hidden, rc):
 
 def test_torchrun_is_verified(job):
     report = drill(job, ["--", job.python, *job.torchrun(2, restarts=3), "train.py"], "0", rc=0)
-    assert report["result"] == "verified" and report["steps"] >= 10
+    assert report["result"] == "verified" and report["steps"] >= 8
 
 
 def test_hidden_state_of_one_spawned_rank_fails_the_drill(job):

@@ -85,7 +85,7 @@ def test_script_is_killed_in_its_training_verified_and_paused(cli):
     report = json.loads(done.out)
     assert (report["result"], report["cause"], report["run"]) == ("verified", None, "paused")
     assert report["savepoint"]["in_training"] and "step" in report["savepoint"]["where"]
-    assert report["steps"] >= 10 and len(report["ranks"]) == 1
+    assert report["steps"] >= 8 and len(report["ranks"]) == 1
     assert all(cost > 0 for cost in report["costs"].values())
     assert {"reitos", "python"} <= report["versions"].keys()
     assert done.err.count("first line ['--lr', '1'] []") == 1
