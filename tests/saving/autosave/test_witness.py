@@ -93,9 +93,13 @@ history.append(dict(step=step, pid=os.getpid(), seconds=dt))
 meter.add(dt)
 rate = 8 / dt
 pid = os.getpid()
+descriptor = os.open(os.devnull, os.O_RDONLY)  # the continued run has others, because they stay open
+if now - reported_at > 0:
+    reports += 1 + is_continued()
 """
 VOLATILE_SETUP = """\
 last, total, times, history, pid = time.perf_counter(), 0.0, np.zeros(14), [], 0
+reported_at, reports = last, 0
 class Meter:
     sum = 0.0
     def add(self, value):
@@ -132,6 +136,42 @@ def test_first_difference_is_named_and_stops_nothing(cli, name):
     assert words in result["text"]
 
 
+LAST_STEP = "(is_continued() and step == 8)"
+WEIGHTS = {
+    "changes that cancel": ("v = np.ones(8)", f"v[::4] += np.array([1, -1]) * (1 + {LAST_STEP})", "v"),
+    "float beside an array": ("layer.b = 0.0", f"layer.w += x[0]\nlayer.b += 0.1 + {LAST_STEP}", "layer.b"),
+    "closure": ("def make(v):\n    return lambda amount: v.__iadd__(amount)\nlearn = make(np.ones(3))",
+                f"learn(0.1 + {LAST_STEP})", "learn.v"),
+    "named like a parameter": (VOLATILE_SETUP + "w = 0.0",
+                               f"meter.add(time.time())\nvalue = 0.1 + {LAST_STEP}\nw += value", "w"),
+}
+
+
+@pytest.mark.parametrize("name", WEIGHTS)
+def test_weights_are_compared_without_a_loss(cli, name):
+    setup, step, variable = WEIGHTS[name]
+    result = kill_and_continue(cli, program(setup=setup, step=step + "\n"))
+    assert result["state"] == "differs" and f"in repeated step 5 (step=8), `{variable}`" in result["text"]
+
+
+def test_counter_of_a_thread_does_not_count(cli):
+    setup = """\
+import threading
+w, loaded = 0.0, 0
+def load(has_loaded, may_end):
+    global loaded
+    loaded += 1 + is_continued()
+    has_loaded.set()
+    may_end.wait()
+def start():
+    has_loaded = threading.Event()
+    threading.Thread(target=load, args=(has_loaded, threading.Event()), daemon=True).start()
+    has_loaded.wait()
+"""
+    source = program("if step == 5: start()\nprint(loaded)", setup=setup, step=PLAIN_STEP)
+    assert kill_and_continue(cli, source)["state"] == "verified"
+
+
 def test_rounding_is_close(cli):
     result = kill_and_continue(cli, program("if is_continued(): layer.w = np.nextafter(layer.w, 9)"))
     assert result["text"] == "Close: the 5 repeated steps match, except for rounding, as in `layer.w`."
@@ -146,6 +186,14 @@ def test_late_steps_are_compared(cli, loop, state):
     cues = "save_if(step == 3)\nkill_once_witnessed(step >= 30)\nif is_compared(): break\n"
     result = kill_and_continue(cli, program(extra, loop, cues=cues))
     assert result["state"] == state and result["steps"] > 26
+
+
+def test_count_that_depends_on_the_clock_is_no_position(cli):
+    extra = "time.sleep(0.002)\nif time.time() and step > 12 and (step + is_continued()) % 2: reports += 1"
+    cues = "save_if(step == 3)\nkill_once_witnessed(step >= 30)\nif is_compared(): break\n"
+    loop = "step, reports = -1, 0\nfor x in batches(10 ** 9):\n    step = step + 1"
+    result = kill_and_continue(cli, program(extra, loop, cues=cues))
+    assert result["state"] == "verified" and result["steps"] > 26
 
 
 def test_no_savepoint_replaces_one_that_is_being_verified(cli):

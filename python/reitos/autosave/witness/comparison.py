@@ -7,9 +7,11 @@ Which differences count depends on what the loop was seen to change:
 | Other arrays that it keeps     | Unless times are stored in them, or threads run beside changing parameters |
 | A random generator             | If the first attempt drew from it, and no other thread may have          |
 | A number that it keeps         | Unless it is volatile (volatile.py)                                      |
+| A float beside such an array   | Likewise, as for `model.bias` beside a changing `model.weights`          |
 | Anything else                  | Likewise, and only if the loop changes no array of floats that it keeps  |
 
-So a value that differs while all weights are equal has not reached the training, and is left out.
+So a value that differs while all weights are equal has not reached the training, and is left out. So is one
+that the function of a thread assigns, while the program has threads.
 
 Rounding errors grow from step to step, until nothing tells them from a fault. The first step in which floats
 differ therefore decides whether they are *close*. From then on, only the batch and the generators are compared.
@@ -88,6 +90,11 @@ def _only_counts(step: Step, baseline: Fingerprint, value: Fingerprint) -> bool:
     return step.passes is None or abs(value.sums[0] - sum(baseline.sums)) <= step.passes
 
 
+def _owner_of(probe: Probe) -> tuple[object, ...]:
+    """Returns the path of the object that has the value as an attribute or item."""
+    return probe.level, probe.variable, probe.keys[:-1]
+
+
 class Comparison:
     """Of one continuation. find_volatile() is called at most once, and only if its answer matters."""
 
@@ -98,6 +105,7 @@ class Comparison:
         self._changed: set[Probe] = set()  # in the first attempt
         self._telling: set[Probe] = set()  # those of them that say more than the position
         self._trained_roles: set[str] = set()  # of the float arrays among them
+        self._owners: set[tuple[object, ...]] = set()  # of those arrays
         self._uses_device = False
         for step in witness.steps:
             self._note_changes(step)
@@ -118,19 +126,22 @@ class Comparison:
                 self._telling.add(probe)
             if probe.role in TRAINED and value.rounding:
                 self._trained_roles.add(probe.role)
+                self._owners.add(_owner_of(probe))
 
-    def _counts(self, probe: Probe, step: Step) -> bool:
+    def _counts(self, difference: Difference, step: Step) -> bool:
+        probe = difference.probe
         if probe.role in (LOSS, probes.PARAMETER, probes.BATCH):
             return True
         if probe.role == probes.GENERATOR:
             return probe in self._changed and not step.has_threads
+        if step.has_threads and not self._find_volatile().threaded.isdisjoint(probe.words):
+            return False
         if probe.role == probes.STATE:
             if step.has_threads and probes.PARAMETER in self._trained_roles:
                 return False
             return self._find_volatile().containers.isdisjoint(probe.words)
-        if probe.role == probes.OTHER and self._trained_roles:
-            return False
-        if step.has_threads and self._trained_roles:
+        may_be_weight = difference.old.rounding > 0 and _owner_of(probe) in self._owners
+        if self._trained_roles and not may_be_weight and (probe.role == probes.OTHER or step.has_threads):
             return False
         return self._find_volatile().names.isdisjoint(probe.words)
 
@@ -151,7 +162,7 @@ class Comparison:
         found = []
         for pair in self._pair_values(old, new):
             if pair.old.digest != pair.new.digest:
-                found += [pair] * self._counts(pair.probe, old)
+                found += [pair] * self._counts(pair, old)
             elif pair.probe in self._telling or pair.probe.role == LOSS:
                 self.has_evidence = True
         found.sort(key=lambda each: FIRST_NAMED.index(each.probe.role))

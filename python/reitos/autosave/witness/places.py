@@ -127,12 +127,19 @@ def _names_in(target: ast.AST) -> tuple[str, ...]:
 
 @functools.lru_cache(CACHED)
 def _counters_of(loop: Loop) -> list[tuple[str, ...]]:
-    """Returns the variables and attributes that the loop increments and never assigns, outermost first."""
+    """Returns the variables and attributes that the loop increments and never assigns, outermost first.
+
+    An increment under an `if` may depend on the clock, as a count of reports does. Such a counter is left out,
+    unless it decides when the loop ends.
+    """
     nodes = list(walk_scope(loop))
     incremented = [vars(node)["target"] for node in nodes if _is_increment(node)]
     assigned = {_names_in(node) for node in nodes
                 if isinstance(getattr(node, "ctx", None), ast.Store) and node not in incremented}
-    return [names for names in map(_names_in, incremented) if names and names not in assigned]
+    conditional = {inner for node in nodes if isinstance(node, ast.If) for inner in walk_scope(node)}
+    tested = set(map(_names_in, ast.walk(loop.test))) if isinstance(loop, ast.While) else set()
+    unsteady = {_names_in(target) for target in incremented if target in conditional} - tested
+    return [names for names in map(_names_in, incremented) if names and names not in assigned | unsteady]
 
 
 def _read_counter(frame: types.FrameType, loop: Loop) -> int | None:

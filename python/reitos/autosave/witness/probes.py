@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import collections
+import contextlib
 import itertools
 import re
 import sys
@@ -44,8 +45,7 @@ KEY = re.compile(r"[\w./ -]{1,60}")
 OUTSIDE = ("reitos.", "IPython.", "ipykernel.", "ipywidgets.", "traitlets.", "asyncio.", "logging.",
            "threading.", "queue.", "multiprocessing.", "concurrent.", "torch.utils.data.", "tqdm.", "rich.",
            "wandb.", "tensorboard", "torch.utils.tensorboard.", "matplotlib.", "pandas.", "torch._")
-OPAQUE = (str, bytes, type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType, types.MethodType,
-          type(None))
+OPAQUE = str, bytes, type, types.ModuleType, types.BuiltinFunctionType, types.MethodType, type(None)
 MODULE_TABLES = "_modules", "_parameters", "_buffers"  # PyTorch shows their items as attributes
 
 Key = str | int  # ".name" for an attribute, "[name" for a dict's item, or an index
@@ -83,7 +83,18 @@ class Candidate(NamedTuple):
     is_users: bool  # no object of a library lies on the path
 
 
+def _closure_of(function: types.FunctionType) -> dict[str, object]:
+    found = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # the cell is empty
+            found[name] = cell.cell_contents
+    return found
+
+
 def _attributes_of(value: object) -> dict[str, object]:
+    """Returns the attributes of an object, or the variables that a function has captured."""
+    if type(value) is types.FunctionType:
+        return _closure_of(value)
     if type(lookup(type(value), "__dict__")) is property:
         return {}
     return attributes.snapshot(value)
@@ -125,6 +136,9 @@ def _is_worth_visiting(value: object) -> bool:
     """Leaves out most of what a PyTorch module holds: flags, and empty tables of hooks."""
     if is_a(value, OPAQUE):
         return False
+    if type(value) is types.FunctionType:
+        module = value.__globals__.get("__name__")
+        return value.__closure__ is not None and (module in MAIN_MODULES or module in own_modules)
     return not is_a(value, dict) or dict.__len__(value) > 0  # type: ignore[arg-type]
 
 

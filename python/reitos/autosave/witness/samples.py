@@ -11,6 +11,7 @@ import contextlib
 import enum
 import itertools
 import math
+import operator
 import random
 import sys
 import zlib
@@ -28,6 +29,8 @@ DEVICE_ELEMENTS_MAX = 64
 DEVICE_SHARE = 1 / 16384  # of an array's elements, within those bounds
 WHOLE_COPY_ELEMENTS = 1024  # JAX and TensorFlow would compile or launch a kernel to take a part
 SUMS = 4
+# The factors of a sum's terms. A plain sum would miss changes that cancel, such as the gradient of a softmax.
+FACTORS = [1 - index * math.sqrt(0.5) % 0.5 for index in range(HOST_ELEMENTS // SUMS)]
 ROUNDING_ULPS = 8
 ROUNDING_MAX = 2.0 ** -7  # relative; ROUNDING_ULPS of bfloat16 would be a real difference
 EPSILONS = {1: 2.0 ** -3, 2: 2.0 ** -8, 4: 2.0 ** -23, 8: 2.0 ** -52}  # by the bytes of a float
@@ -46,7 +49,7 @@ class Fingerprint(NamedTuple):
     """`digest` tells whether two values are equal, and `sums` how far apart they are."""
 
     digest: int
-    sums: list[float]  # of interleaved parts of the elements that were read
+    sums: list[float]  # of interleaved parts of the elements that were read, times FACTORS
     rounding: float  # by how much rounding alone may change a sum; 0 for integers and generators
     is_on_device: bool = False
 
@@ -57,7 +60,7 @@ def _summarize(numbers: list[Any], shape: tuple[int, ...], epsilon: float,
     digest = zlib.crc32(values, zlib.crc32(repr(shape).encode()))
     if not epsilon:
         digest = zlib.crc32(repr(numbers[:SUMS]).encode(), digest)  # a double drops the last bits of a hash
-    sums = [sum(values[start::SUMS]) for start in range(min(SUMS, len(values)))]
+    sums = [sum(map(operator.mul, values[start::SUMS], FACTORS)) for start in range(min(SUMS, len(values)))]
     rounding = 0.0
     if epsilon:
         largest = max(max(values, default=0), -min(values, default=0), sys.float_info.min)

@@ -3,9 +3,11 @@
 With `dt = time.time() - start` and `times.append(dt)`, the names `start`, `dt` and `times` are volatile. The
 analysis connects variables, attributes, keys, parameters and results by name alone, over all of the user's
 source. It therefore finds too many, which is why it never excuses a parameter or the loss (comparison.py).
+Only a function's parameters are kept apart from the same names outside it.
 
-A measurement spreads through any expression. An identifier, such as a process ID, spreads only by being copied:
-a number that is computed from one, or looked up by one, is state that a restore has got wrong.
+A measurement spreads through any expression, and to what an `if` statement assigns if its test has one. An
+identifier, such as a process ID, spreads only by being copied: a number that is computed from one, or looked up
+by one, is state that a restore has got wrong.
 """
 
 from __future__ import annotations
@@ -22,10 +24,11 @@ MEASURES = re.compile(r"(time|monotonic|perf_counter|process_time|thread_time|cl
                       r"|getrusage|getloadavg|psutil|pynvml|nvml\w+|tracemalloc|gc|getrefcount|getsizeof"
                       r"|format_dict|qsize|st_[acm]time(_ns)?|get[acm]time")
 IDENTIFIERS = {"getpid", "getppid", "get_ident", "get_native_id", "fileno", "getsockname", "id", "uuid1",
-               "uuid4", "pid", "st_ino"}
+               "uuid4", "pid", "st_ino", "mkstemp", "open", "dup"}
 STORING_METHODS = {"append", "appendleft", "extend", "insert", "add", "put", "update", "setdefault"}
 COPYING_NODES = ast.Tuple, ast.List, ast.Dict, ast.Set, ast.IfExp, ast.keyword, ast.Starred
 COPYING_CALLS = {"dict", "list", "tuple", "int", "float"}
+SCOPE_MARK = "@"  # as in value@update, for a parameter of update()
 
 
 class Flow(NamedTuple):
@@ -37,6 +40,7 @@ class Flow(NamedTuple):
 class Volatile(NamedTuple):
     names: set[str]
     containers: set[str]  # those among them into which a volatile value is stored
+    threaded: set[str]  # the shared names that the function of a thread assigns
 
 
 def _name_of(node: ast.AST) -> str:
@@ -49,6 +53,22 @@ def _name_of(node: ast.AST) -> str:
     return ""
 
 
+def _unscoped(name: str) -> str:
+    return name.partition(SCOPE_MARK)[0]
+
+
+def _scope_parameters(function: ast.FunctionDef) -> None:
+    """Renames the parameters, so that a time passed as `value` does not make every `value` volatile."""
+    scoped = {each.arg: f"{each.arg}{SCOPE_MARK}{function.name}" for each in function.args.args
+              if each.arg not in ("self", "cls")}
+    for each in function.args.args:
+        each.arg = scoped.get(each.arg, each.arg)
+    for statement in function.body:
+        for node in ast.walk(statement):
+            if isinstance(node, ast.Name):
+                node.id = scoped.get(node.id, node.id)
+
+
 def _names_in(node: ast.AST) -> set[str]:
     return {_name_of(each) for each in ast.walk(node)} - {""}
 
@@ -56,10 +76,11 @@ def _names_in(node: ast.AST) -> set[str]:
 def _measures(node: ast.AST) -> bool:
     """Returns whether the expression calls a clock or a similar function, or reads such an attribute."""
     for each in ast.walk(node):
-        if isinstance(each, ast.Call) and MEASURES.fullmatch(_name_of(each.func)):
+        if isinstance(each, ast.Call) and MEASURES.fullmatch(_unscoped(_name_of(each.func))):
             return True
-        if isinstance(each, ast.Attribute) and any(map(MEASURES.fullmatch, (each.attr, _name_of(each.value)))):
-            return True
+        if isinstance(each, ast.Attribute):
+            if MEASURES.fullmatch(each.attr) or MEASURES.fullmatch(_unscoped(_name_of(each.value))):
+                return True
     return False
 
 
@@ -95,7 +116,18 @@ def _arguments(call: ast.Call, parameters: dict[str, list[str]]) -> Iterator[Flo
         for argument in *call.args, *call.keywords:
             yield Flow(_name_of(call.func.value), argument, is_store=True)
     yield from map(Flow, parameters.get(function, ()), call.args)
-    yield from (Flow(keyword.arg, keyword.value) for keyword in call.keywords if keyword.arg)
+    for keyword in filter(lambda keyword: keyword.arg, call.keywords):
+        yield Flow(str(keyword.arg), keyword.value)
+        yield Flow(f"{keyword.arg}{SCOPE_MARK}{function}", keyword.value)
+
+
+def _changed_names(statement: ast.AST) -> Iterator[str]:
+    """Yields the names that are assigned within the statement, and the containers that are added to."""
+    for node in ast.walk(statement):
+        if isinstance(getattr(node, "ctx", None), ast.Store):
+            yield _name_of(node)
+        elif isinstance(node, ast.Attribute) and node.attr in STORING_METHODS:
+            yield _name_of(node.value)
 
 
 def _flows(nodes: list[ast.AST]) -> Iterator[Flow]:
@@ -116,6 +148,9 @@ def _flows(nodes: list[ast.AST]) -> Iterator[Flow]:
             case (ast.AnnAssign(target=target, value=ast.AST() as value) | ast.For(target=target, iter=value)
                   | ast.NamedExpr(target=target, value=value)):
                 yield from _assignments(target, value)
+            case ast.If(test=test):
+                condition = ast.UnaryOp(ast.Not(), test)  # this copies no identifier
+                yield from (Flow(name, condition) for name in set(_changed_names(node)))
             case ast.Call():
                 yield from _arguments(node, parameters)
             case ast.alias(name=original, asname=str(alias)):
@@ -130,6 +165,24 @@ def _spread(flows: list[tuple[str, set[str]]], start: set[str]) -> set[str]:
     return found
 
 
+def _find_threaded(nodes: list[ast.AST]) -> set[str]:
+    """Returns the attributes, containers and outer variables that the function of a thread assigns."""
+    calls = [node for node in nodes if isinstance(node, ast.Call) and _name_of(node.func) == "Thread"]
+    targets = {_name_of(each.value) for call in calls for each in call.keywords if each.arg == "target"}
+    functions = [node for node in nodes if isinstance(node, ast.FunctionDef) and node.name in targets]
+    for node in nodes:
+        if isinstance(node, ast.ClassDef) and "Thread" in map(_name_of, node.bases):
+            methods = [each for each in node.body if isinstance(each, ast.FunctionDef)]
+            functions += [method for method in methods if method.name == "run"]
+    found = set()
+    for node in (node for function in functions for node in ast.walk(function)):
+        if isinstance(node, (ast.Global, ast.Nonlocal)):
+            found.update(node.names)
+        elif isinstance(node, (ast.Attribute, ast.Subscript)) and isinstance(node.ctx, ast.Store):
+            found.add(_unscoped(_name_of(node)))
+    return found
+
+
 def find(sources: Iterable[str]) -> Volatile:
     """Analyzes these texts, and skips those that are not valid Python. For the main thread."""
     nodes: list[ast.AST] = []
@@ -138,7 +191,13 @@ def find(sources: Iterable[str]) -> Volatile:
             nodes += ast.walk(parsing.parse(source))
         except (SyntaxError, ValueError):
             continue  # such a cell has never run
+    for node in reversed(nodes):  # inner functions first, because their parameters hide the outer ones
+        if isinstance(node, ast.FunctionDef):
+            _scope_parameters(node)
     flows = [flow for flow in _flows(nodes) if flow.target]
+    # A container that was passed in is the caller's, which often has the same name there.
+    flows += [flow._replace(target=_unscoped(flow.target)) for flow in flows
+              if flow.is_store and SCOPE_MARK in flow.target]
     measured = _spread([(flow.target, _names_in(flow.value)) for flow in flows],
                        {flow.target for flow in flows if _measures(flow.value)})
     identifying = _spread([(flow.target, set(_copied_names(flow.value))) for flow in flows], IDENTIFIERS)
@@ -147,4 +206,4 @@ def find(sources: Iterable[str]) -> Volatile:
         is_measured = _measures(flow.value) or not measured.isdisjoint(_names_in(flow.value))
         if is_measured or not identifying.isdisjoint(_copied_names(flow.value)):
             containers.add(flow.target)
-    return Volatile(measured | identifying, containers)
+    return Volatile(set(map(_unscoped, measured | identifying)), containers, _find_threaded(nodes))
