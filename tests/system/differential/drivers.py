@@ -22,6 +22,7 @@ PYTHON = os.environ.get("REITOS_STATE_PYTHON", str(VENV / "bin/python"))
 TIMEOUT_S = scaled(300)
 HASH_SEED = "1"
 EMPTY_NOTEBOOK = json.dumps({"cells": [], "metadata": {}, "nbformat": 4, "nbformat_minor": 5})
+ALARMS = "witness-differs", "witness-damage", "witness-raised"  # the notices of the result `differs`
 
 
 @dataclass
@@ -46,12 +47,17 @@ class Notice:
 
 
 class Kernel:
-    """Subclasses provide `pid`, `home`, send(), receive() and close(). `notices` holds all that arrived."""
+    """Subclasses provide `pid`, `home`, send(), receive() and close().
+
+    `verifications` has the code and the text of each notice about a witness, and `notices` has all the others.
+    A comparison with a witness reports no loss, so it must not excuse a difference from plain Python.
+    """
 
     def __init__(self, folder):
         self.folder = Path(folder)
         self.folder.mkdir(parents=True, exist_ok=True)
         self.notices = []
+        self.verifications = []
 
     def __enter__(self):
         return self
@@ -70,8 +76,7 @@ class Kernel:
             message = self.receive()
             kind, content = message["header"]["msg_type"], message["content"]
             if kind == "display_data" and (marker := content["metadata"].get("reitos")):
-                self.notices.append(Notice(notice_in_full(content), marker.get("notice") == "warning",
-                                           marker.get("variables", {})))
+                self._add_notice(notice_in_full(content), marker)
             elif message["parent_header"].get("msg_id") != request:
                 continue
             elif kind == "stream":
@@ -87,6 +92,16 @@ class Kernel:
                 if content["status"] != "ok" and not output.error:
                     output.error = f"{content.get('ename', content['status'])}: {content.get('evalue', '')}"
         return output
+
+    def _add_notice(self, text, marker):
+        if marker.get("code", "").startswith("witness-"):
+            self.verifications.append((marker["code"], text))
+        else:
+            self.notices.append(Notice(text, marker.get("notice") == "warning", marker.get("variables", {})))
+
+    def alarms(self):
+        """Returns the notices which say that a continued cell differs from its first attempt."""
+        return [text for code, text in self.verifications if code in ALARMS]
 
     def cpu_seconds(self):
         """Of the current process, without its children."""

@@ -1,0 +1,1 @@
+"""Tests the verification of continued runs, with and without state that a savepoint lacks."""

@@ -1,0 +1,44 @@
+"""Traces, saves and kills a program. It imports this module on REITOS and in plain Python.
+
+The plan is the target of the symbolic link that STEP_CUES names. A file would count as a changed input.
+"""
+
+import contextlib
+import json
+import os
+
+
+def _plan():
+    return json.loads(os.readlink(os.environ["STEP_CUES"]))
+
+
+def _flatten(value):
+    if hasattr(value, "tolist"):
+        value = value.tolist()
+    if isinstance(value, (list, tuple)):
+        return [number for part in value for number in _flatten(part)]
+    return [value]
+
+
+def end_of_step(step, *weights):
+    """Appends the weights, and how far the witness has come before this step's end, to the plan's trace."""
+    plan = _plan()
+    witnessed, unobserved = 0, contextlib.nullcontext()
+    if plan["is_protected"]:
+        import autosave_cues
+
+        cell = autosave_cues.service._active
+        witnessed, unobserved = cell.execution.witnessed_steps, cell.files.unobserved()
+    with unobserved, open(plan["trace"], "a") as file:
+        print(json.dumps([step, _flatten(weights), witnessed]), file=file)
+    if step == plan.get("kill"):
+        autosave_cues.kill_now()
+    if step == plan.get("save_in_epoch"):
+        autosave_cues.save_now()
+
+
+def end_of_epoch(step):
+    if step == _plan().get("save_after_epoch"):
+        import autosave_cues
+
+        autosave_cues.save_now()
