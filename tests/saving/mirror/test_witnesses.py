@@ -1,16 +1,22 @@
 """The witnesses that a store keeps for its mirror: when they are written, how they travel, and when they go."""
 
 import json
+import shutil
 import signal
 import sqlite3
 import uuid
 from contextlib import closing, suppress
 
 import pytest
+from cli import code
+from cuda_double import ML_PYTHON
 from mirrored_home import api, flush
+from plain_kernel import LOAD, Machine
 from rented_machine import RUN, RentedMachine
 from statechan import Peer, image, memfd, record
-from waiting import DEADLINE, wait_until
+from waiting import DEADLINE, scaled, wait_until
+
+from daemon import REPO, free_port
 
 TEXT_MAX = 32768
 TRAIN = """\
@@ -26,6 +32,23 @@ for step in range(10 ** 9):
         kill_if("REITOS_TEST_DOOMED" in os.environ)
         break
     save_if(is_compared(), "verified")
+"""
+RANKS = """\
+import time, torch, torch.distributed as dist
+import rank_cues
+rank_cues._pass = bool  # there is no plan of kills
+from autosave_cues import is_compared
+dist.init_process_group("gloo")
+torch.manual_seed(dist.get_rank())
+weights = torch.zeros(4)
+for step in range(10 ** 9):
+    weights.add_(torch.rand(4))
+    time.sleep(0.02)
+    rank_cues.step(step == 2)
+    done = torch.tensor(int(is_compared()))
+    dist.all_reduce(done)
+    if done == 2:
+        break
 """
 
 
@@ -145,15 +168,27 @@ def test_a_store_without_a_mirror_keeps_none(daemon_factory):
         assert "witnesses" not in run.welcome and run.fetch("key-1") is None
 
 
+def await_witnesses(mirror, count=1):
+    def has_arrived():
+        with suppress(FileNotFoundError):  # its writer has replaced it
+            return any(path.read_bytes().count(b'"witness/') >= count for path in mirror.glob("mirror/*.manifest"))
+
+    wait_until(has_arrived, "the witnesses to reach the mirror", scaled(300))
+
+
+def lose_while_running(machine, command, ranks=1):
+    job = machine.start(*command)
+    await_witnesses(machine.image / "shared", ranks)
+    machine.replace()
+    job.communicate(timeout=DEADLINE)
+    (machine.work / "cue-save").touch()
+
+
 @pytest.fixture
 def machine(tmp_path):
     """Returns the machine that replaces one which was lost once its script's witness was in the mirror."""
     with closing(RentedMachine(tmp_path, TRAIN, REITOS_MIRROR=str(tmp_path / "shared"))) as made:
-        job = made.start(*RUN)
-        wait_until(lambda: is_mirrored(tmp_path / "shared", '"witness/'), "the witness to reach the mirror")
-        made.replace()
-        job.communicate(timeout=DEADLINE)
-        (made.work / "cue-save").touch()
+        lose_while_running(made, RUN)
         yield made
 
 
@@ -177,3 +212,44 @@ def test_a_mirrored_run_shows_its_result_and_is_deleted_with_its_witnesses(machi
     machine.await_exit()
     latest = max((tmp_path / "shared").glob("mirror/*.manifest"))
     assert stored(machine.data) == {} and b'"witness/' not in latest.read_bytes()
+
+
+@pytest.mark.extended
+def test_a_batch_notebook_keeps_its_result_during_later_cells(tmp_path):
+    command = "run", "a.ipynb", "--resume"
+    cells = code(TRAIN), code("for again in range(3):\n    save_if(again == 1, 'later')")
+    with closing(RentedMachine(tmp_path, "", REITOS_MIRROR=str(tmp_path / "shared"))) as machine:
+        machine.notebook("a.ipynb", *cells)
+        lose_while_running(machine, command)
+        machine.notebook("a.ipynb", *cells)
+        machine(*command)
+        assert machine.json("runs")["runs"][0]["verification"]["state"] == "verified"
+
+
+@pytest.mark.extended
+def test_a_guest_kernel_is_verified_on_another_machine(tmp_path):
+    with closing(Machine(tmp_path)) as machine:
+        machine.env["REITOS_MIRROR"] = str(tmp_path / "shared")
+        kernel = machine.start()
+        kernel.run(LOAD)
+        kernel.client.execute(TRAIN)
+        await_witnesses(tmp_path / "shared")
+        machine.replace()
+        (machine.work / "cue-save").touch()
+        kernel = machine.start()
+        kernel.run(LOAD)
+        assert "Verified: the " in kernel.run("%reitos continue")
+        assert "has continued. Verified: the " in kernel.run("%reitos status")
+
+
+@pytest.mark.extended
+def test_ranks_are_verified_on_another_machine(tmp_path):
+    command = ("run", "--resume", "--", ML_PYTHON, "-m", "torch.distributed.run", "--nproc-per-node=2",
+               "--master-addr=127.0.0.1", f"--master-port={free_port()}", "train.py")
+    with closing(RentedMachine(tmp_path, RANKS, REITOS_MIRROR=str(tmp_path / "shared"), OMP_NUM_THREADS="1",
+                               GLOO_SOCKET_IFNAME="lo", REITOS_PYTHON=str(ML_PYTHON))) as machine:
+        shutil.copy(REPO / "tests/lib/rank_cues.py", machine.env["PYTHONPATH"])
+        lose_while_running(machine, command, ranks=2)
+        assert "Verified: the " in machine(*command, timeout=scaled(300)).err
+        row, = machine.json("runs")["runs"]
+        assert (row["ranks"], row["verification"]["state"]) == (2, "verified")
