@@ -171,7 +171,8 @@ def test_a_store_without_a_mirror_keeps_none(daemon_factory):
 def await_witnesses(mirror, count=1):
     def has_arrived():
         with suppress(FileNotFoundError):  # its writer has replaced it
-            return any(path.read_bytes().count(b'"witness/') >= count for path in mirror.glob("mirror/*.manifest"))
+            manifests = [path.read_bytes() for path in mirror.glob("mirror/*.manifest")]
+            return any(text.count(b'"witness/') >= count for text in manifests)
 
     wait_until(has_arrived, "the witnesses to reach the mirror", scaled(300))
 

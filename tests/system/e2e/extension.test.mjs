@@ -184,6 +184,7 @@ print("finished", rounds > 0)`);
   await lab.cell(2).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
   assert.doesNotMatch(await lab.cell(2).innerText(), /%reitos continue|KernelDied/);
   assert.equal(await countCells(), cells);
+  await lab.indicator(/^Continued: (?!being compared)/).waitFor();
 });
 
 test('a notice shows two lines, and the rest on request', async () => {
