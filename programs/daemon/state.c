@@ -84,7 +84,7 @@ static void on_answer(void *arg, const struct err *e, json_t *answer,
 
 static void run_query(struct ask_call *c, uint64_t at)
 {
-    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
+    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages, c->gw->data};
     stateask(&conf, c->lineage, at, c->head ? head_branch(c->head) : NULL, c->question, on_answer,
              c);
 }

@@ -151,7 +151,7 @@ static void on_answer(void *arg, const struct err *e, json_t *answer,
 
 int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e)
 {
-    struct stateask_conf conf = {k->loop, k->store, k->lineages};
+    struct stateask_conf conf = {k->loop, k->store, k->lineages, k->data};
     stateask(&conf, k->lineage, 0, NULL, question, on_answer, k);
     int rc = wait_done(k, e);
     json_decref(question);

@@ -5,8 +5,10 @@
 
 #include "base/alloc.h"
 #include "base/io/loop.h"
+#include "base/log.h"
 #include "history/lineage_own.h"
 #include "history/retention.h"
+#include "history/undo_logs.h"
 #include "history/witnesses.h"
 #include "state/forget.h"
 #include "state/version.h"
@@ -150,7 +152,7 @@ static void on_collected(void *arg, const struct err *e, const json_t *result)
     if (e)
         remains = e->msg;
     else if (g->has_witnesses)
-        remains = "the metadata store could not delete the witnesses, which may have samples";
+        remains = "the witnesses could not be deleted, and may have samples";
     else if (held)
         remains = "a save in progress may need them";
     else if (json_get_int(result, "stuck", 0))
@@ -182,11 +184,21 @@ static void collect(void *arg)
 
 static void start(struct forgetting *g);
 
+static void erase_witness_files(void *arg)
+{
+    struct forgetting *g = arg;
+    struct err e = {0};
+    if (undo_logs_erase_witnesses(g->conf.data, g->lineage, &e) < 0) {
+        log_warn("cannot erase witnesses", "reason", e.msg, NULL);
+        g->has_witnesses = true;
+    }
+}
+
 static void on_witnesses_erased(void *arg, const struct err *e)
 {
     struct forgetting *g = arg;
     g->has_witnesses = e != NULL;
-    collect(g);
+    loop_work(g->conf.loop, erase_witness_files, collect, g);
 }
 
 static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)

@@ -16,6 +16,7 @@
 
 struct forget_conf {
     uv_loop_t *loop;
+    const char *data; /* the data folder; borrowed until the callback */
     struct store *store;
     struct lineages *lineages;
     const char *lineage;

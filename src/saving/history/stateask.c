@@ -852,6 +852,7 @@ static void forget(struct ask *a)
         return;
     }
     struct forget_conf c = {.loop = a->conf.loop,
+                            .data = a->conf.data,
                             .store = a->conf.store,
                             .lineages = a->conf.lineages,
                             .lineage = a->lineage,

@@ -50,6 +50,7 @@ struct stateask_conf {
     uv_loop_t *loop;
     struct store *store;
     struct lineages *lineages;
+    const char *data; /* the data folder; it must outlive the question */
 };
 /* `at`, `branch`: what `head` means; 0 and NULL without a kernel: then the newest version. */
 void stateask(const struct stateask_conf *c, const char *lineage, uint64_t at, const char *branch,

@@ -76,7 +76,8 @@ void statechan_start_ask(struct conn *c, struct statejob *j)
         head_describe_notebook(c->head, on_notebook, j);
         return;
     }
-    struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages};
+    struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages,
+                                 c->sc->conf.data};
     const char *other = json_get_str(j->question, "lineage", NULL);
     json_object_set_new(j->question, "beside", json_string(c->head->path));
     if (other)

@@ -11,6 +11,7 @@
 #include "history/lineage_own.h"
 
 #define REMOVED_PREFIX ".removed-"
+#define WITNESS_FILE "witness" /* as in python/reitos/autosave/witness/steps.py */
 
 struct sweep {
     uv_loop_t *loop;
@@ -117,4 +118,53 @@ void undo_logs_collect(uv_loop_t *loop, struct lineages *ls, const char *data, c
     if (rc < 0 && rc != ERR_NOT_FOUND)
         report(&e);
     check_next(s);
+}
+
+typedef int (*folder_visitor)(const struct fs_root *root, const char *folder, struct err *e);
+
+/* Calls visit() for each folder in `parent`, which need not exist. Stops at the first error. */
+static int visit_folders(const struct fs_root *root, const char *parent, folder_visitor visit,
+                         struct err *e)
+{
+    DIR *dir;
+    int rc = fs_opendir(root, parent, &dir, e);
+    if (rc < 0)
+        return rc == ERR_NOT_FOUND ? 0 : rc;
+    for (const struct dirent *entry; rc >= 0 && (entry = readdir(dir));) {
+        autofree char *inner = xasprintf("%s/%s", parent, entry->d_name);
+        struct stat st;
+        if (entry->d_name[0] == '.')
+            continue;
+        rc = fs_stat(root, inner, &st, e);
+        if (rc >= 0 && S_ISDIR(st.st_mode))
+            rc = visit(root, inner, e);
+        if (rc == ERR_NOT_FOUND) /* there is no witness, or a kernel has just removed the log */
+            rc = 0;
+    }
+    closedir(dir);
+    return rc;
+}
+
+static int erase_witness_of_log(const struct fs_root *root, const char *log, struct err *e)
+{
+    autofree char *file = xasprintf("%s/" WITNESS_FILE, log);
+    return fs_unlink(root, file, e);
+}
+
+static int erase_witnesses_of_cell(const struct fs_root *root, const char *cell, struct err *e)
+{
+    return visit_folders(root, cell, erase_witness_of_log, e);
+}
+
+int undo_logs_erase_witnesses(const char *data, const char *lineage, struct err *e)
+{
+    assert(data && lineage);
+    autofree char *path = xasprintf("%s/undo", data);
+    struct fs_root root;
+    int rc = fs_root_open(path, &root, e);
+    if (rc < 0)
+        return rc == ERR_NOT_FOUND ? 0 : rc;
+    rc = visit_folders(&root, lineage, erase_witnesses_of_cell, e);
+    fs_root_close(&root);
+    return rc;
 }

@@ -305,3 +305,17 @@ def test_excluded_variable_is_not_recorded(server):
     assert any('".w"' in text for text in texts)
     assert not any(word in text for text in texts for word in ("private", "hidden"))
     notebook.close()
+
+
+def test_forgetting_a_variable_erases_its_samples(server):
+    notebook = LongCellNotebook(server, "forgotten")
+    notebook.run(f"{SETUP}hoard = np.ones(3)")
+    notebook.run_until_killed(program("hoard += 1").removeprefix(SETUP))
+
+    def has_samples():
+        return any("hoard" in path.read_text() for path in Path(server.data).rglob("witness"))
+
+    assert has_samples()
+    notebook.run("%reitos forget hoard --force")
+    assert not has_samples()
+    notebook.close()

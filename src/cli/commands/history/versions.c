@@ -22,6 +22,7 @@
 
 struct reader {
     uv_loop_t loop;
+    const char *data;
     struct meta *meta;
     struct store *store;
     struct lineages *lineages;
@@ -50,7 +51,7 @@ static void on_answer(void *arg, const struct err *e, json_t *answer,
 
 static void put_question(struct reader *r, const char *lineage, uint64_t at)
 {
-    struct stateask_conf conf = {&r->loop, r->store, r->lineages};
+    struct stateask_conf conf = {&r->loop, r->store, r->lineages, r->data};
     if (!r->store)
         r->elsewhere = xstrdup(lineage);
     else
@@ -94,6 +95,7 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
     if (access(db, F_OK) < 0)
         return err_set(e, ERR_NOT_FOUND, "%s: no saved versions found; check --data", c->conf.data);
     struct store_options o = {.read_only = !r->erases};
+    r->data = c->conf.data;
     rc = mirror_store_open(c->conf.data, c->conf.mirror, &o, &r->store, e);
     if (rc >= 0 || (r->erases && rc == ERR_BUSY))
         rc = meta_open(&r->loop, url, &r->meta, e);

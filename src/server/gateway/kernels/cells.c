@@ -118,7 +118,7 @@ static void on_sum(void *arg, const struct err *e, json_t *answer, const struct 
 /* The kernel stands on a version that this process has not seen: how long is the way there? */
 static void sum_up(struct cells *c)
 {
-    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
+    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages, c->gw->data};
     autojson json_t *q = json_pack("{s:s,s:i}", "what", "history", "limit", INT32_MAX);
     stateask(&conf, head_lineage(c->head), head_version(c->head), NULL, q, on_sum, c);
 }

@@ -185,7 +185,7 @@ static void on_history(void *arg, const struct err *e, json_t *answer,
 static void on_head(void *arg, const struct err *e, struct head *h)
 {
     struct call *c = arg;
-    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
+    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages, c->gw->data};
     c->head = h;
     if (e)
         call_end(c, e);
