@@ -54,6 +54,7 @@ def test_cell_is_killed_verified_and_paused(notebook):
     assert notebook.value("earlier") == "[1, 2]"
 
 
+@pytest.mark.extended
 def test_lone_command_drills_the_paused_cell_and_finds_hidden_state(notebook, daemon):
     assert "no unfinished cell" in notebook.run("%reitos drill", "error").text
     request = notebook.c.execute_async(LOOP.replace("HIDDEN", "ctypes.CDLL(None).rand() / 2**31"))
