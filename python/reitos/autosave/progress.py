@@ -15,6 +15,7 @@ from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
 from reitos.state.objects import attributes, built_in
 from reitos.state.process import secret_values
+from reitos.state.pytorch.loader_iterators import RestoredLoaderIterator
 from reitos.wording.messages import message
 
 COUNTERS_MAX, NAME_MAX, LINE_MAX = 3, 30, 120
@@ -147,6 +148,8 @@ def batches_taken(iterator: object) -> int | None:
         if iterator.gi_frame.f_globals.get("__name__") == "tqdm.std":  # it counts an item once it is done
             done = frame_reader.read_variables(iterator.gi_frame).get("n")
             return done + 1 if type(done) is int else None
+    if type(iterator) is RestoredLoaderIterator:
+        return iterator.count_batches()
     taken = attributes.instance_dict(iterator).get("_num_yielded")
     return taken if type(taken) is int else None
 

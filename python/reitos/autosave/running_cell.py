@@ -524,6 +524,7 @@ class RunningCell:
             self._stop_tracing_unless_due()
             return
         self.interruption.before_save()
+        self.witness.approach(levels)
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save(frames, where, functools.partial(self._find_obstacle, frames, levels))
         self.pause.after_save(where, is_resumable)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.call_stack import Level
-from reitos.autosave.witness import places
+from reitos.autosave.witness import places, steps, storage
 from reitos.autosave.witness.recorder import Recorder
 from reitos.autosave.witness.verification import DIFFERS, PENDING, WORST_FIRST, Verification
 from reitos.state.daemon.witness_store import WitnessStore
@@ -31,13 +31,19 @@ class Witnessing:
         self.store = WitnessStore(saver)
         self._recorder: Recorder | None = None
         self._verifier: Verifier | None = None
+        self._is_recordable = False  # the loop of the savepoint that is being taken can have a witness
+        cell.pause.reached.subscribe(self._mark_final)
 
     # ---- recording ----
+
+    def approach(self, levels: list[Level]) -> None:
+        """Records the boundary of the next savepoint."""
+        self._is_recordable = not places.is_adapted(levels[-1])
 
     def is_expected(self) -> bool:
         """Returns whether the loop is to go on after the savepoint that is being taken."""
         schedule = self._cell.schedule
-        is_at_boundary = self._cell.execution.counters is not None
+        is_at_boundary = self._cell.execution.counters is not None and self._is_recordable
         return is_at_boundary and not schedule.urgent and not schedule.may_stop_cell()
 
     def on_savepoint(self) -> None:
@@ -51,10 +57,23 @@ class Witnessing:
         """Starts the witness of the savepoint at this boundary."""
         cell = self._cell
         folder = cell.execution.unsaved.log
-        if folder is None or places.is_adapted(levels[-1]) or cell.interruption.is_waiting:
+        if folder is None or not self._is_recordable:
+            return
+        if cell.interruption.is_waiting:
+            self._mark_final()
             return
         self._recorder = Recorder(cell, folder, self.store if cell.files.is_mirrored else None)
         self._recorder.start(levels)
+
+    def _mark_final(self) -> None:
+        """Records that no step follows the savepoint. The request to stop may have come while it was taken."""
+        folder = self._cell.execution.unsaved.log
+        if folder is None:
+            return
+        try:
+            storage.append(self._cell.files, folder, steps.header_line() + steps.mark_line(steps.FINAL))
+        except OSError as error:
+            self._cell.notices.log(f"cannot record that the run stops at its savepoint: {error}")
 
     def suspend(self) -> None:
         """Gives up the trace function, for a savepoint. That ends a comparison."""

@@ -14,6 +14,7 @@ FORMAT = 1
 FILE = "witness"  # in the folder of the savepoint's undo log
 UNCHANGED = 0  # in place of a fingerprint that equals the baseline's
 INCOMPLETE = "incomplete"  # the run went on, but no further steps could be recorded
+FINAL = "final"  # the run was paused or interrupted at the savepoint after all
 STOPPED = "stopped"  # a continuation was stopped, so --apply now overrules that
 
 

@@ -136,6 +136,7 @@ class Verifier:
         """
         self._results = Results(has_changes)
         if not self._waiting:
+            is_expected &= steps.FINAL not in self._witness.marks
             self._publish(self._results.without_witness(is_expected), is_shown=is_expected)
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
@@ -223,16 +224,18 @@ class Verifier:
         """Returns the index of the waiting step that this pass repeats, if there is one."""
         began = time.thread_time()
         position: Position | None = None
+        is_awaited = False
         for index, step in enumerate(self._waiting):
             if self._witness.series[step.series].route != route:
                 continue
             if step.passes is not None:
                 return index if step.passes == self._passes[route] else None
+            is_awaited = True
             position = position or places.position_of(levels)
             if step.position == position:
                 return index
         self._search_s[route] += time.thread_time() - began
-        if position is None and not self._losses.has_doubt:
+        if not is_awaited and not self._losses.has_doubt:
             self._follower.drop(route)
         elif self._search_s[route] > SEARCH_FREE_S + SEARCH_SHARE * (time.monotonic() - self._started):
             self._give_up_positions(route)
@@ -252,8 +255,8 @@ class Verifier:
             new = Step(old.series, old.passes, places.position_of(levels), 0,
                        observation.read_values(levels, series.probes, old.values),
                        observation.read_loss(levels, self._witness.loss_name)[1])
-        if new.position != old.position:  # a restored iterator counts in another way, or a plan has changed it
-            self._give_up_positions(series.route)
+        if None not in (new.position, old.position) and new.position != old.position:
+            self._give_up_positions(series.route)  # a plan or a restored iterator has shifted them
         self._place = self._describe_place(levels)
         had_differed = self._comparison.first_difference is not None
         self._comparison.add(old, new)

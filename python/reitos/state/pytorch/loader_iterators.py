@@ -58,6 +58,10 @@ class RestoredLoaderIterator:
     def __next__(self) -> object:
         return next(self._started())
 
+    def count_batches(self) -> int:
+        """Returns how many batches the pass has delivered, also before the savepoint."""
+        return len(self._fingerprints) if self._live is None else int(self._live._num_yielded)
+
     def replay(self) -> None:
         """Repeats the finished tasks now, if there are any left to repeat."""
         if vars(self).get("_fingerprints"):
