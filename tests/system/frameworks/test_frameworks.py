@@ -81,5 +81,8 @@ def test_continues(framework, run, point, bench_for):
         assert not output.error, (output.text()[-2000:], kernel.notices)
         found = list(differences(bench.result(run, kernel)["results"], expected["results"]))
         if found:
-            pytest.fail("\n".join([*found, *(notice.text for notice in kernel.notices)]))
+            pytest.fail("\n".join([*found, *(notice.text for notice in kernel.notices), *kernel.alarms()]))
         assert not [notice.text for notice in kernel.notices if notice.warning]
+        assert not kernel.alarms()
+        if point == "step":  # at the other points, the kill may come before a step has passed
+            assert [code for code, _ in kernel.verifications] == ["witness-verified"], kernel.verifications

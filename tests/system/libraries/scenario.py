@@ -101,7 +101,7 @@ def run_killed(scenario, env):
         else:
             kernel.kill()
         printed = run_all(kernel, scenario.after)
-        return printed, kernel.notices
+        return printed, kernel.notices, kernel.alarms()
 
 
 def cached_plain(scenario, env, folder):
@@ -113,8 +113,9 @@ def cached_plain(scenario, env, folder):
 
 def compare_killed(scenario, env, expected):
     assert any(expected), "the cells after the kill print nothing"
-    printed, notices = run_killed(scenario, env)
-    assert printed == expected, (printed, expected, notices)
+    printed, notices, alarms = run_killed(scenario, env)
+    assert printed == expected, (printed, expected, notices, alarms)
+    assert not alarms
     return notices
 
 

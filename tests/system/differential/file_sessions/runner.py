@@ -36,18 +36,20 @@ class Result:
 
 @dataclass
 class Run:
-    """What happened on REITOS. All but `reports` describe the last `%reitos continue`."""
+    """What happened on REITOS. All but `reports` and `alarms` describe the last `%reitos continue`."""
 
     reports: list  # the notices and output of each
     output: object = None
     saved: int = -1  # the last iteration before its savepoint
     folder: dict = None
+    alarms: tuple = ()  # of all attempts; see Kernel.alarms()
 
 
 def judge(session, expected, run):
     partial, error = any(PARTIAL in report for report in run.reports), run.output.error
     if not partial:
         faults = folders.differences(expected, run.folder) + [f"the cell raised {error}"] * bool(error)
+        faults += [f"false alarm: {text}" for text in run.alarms]
     elif error:
         faults = folders.lost(expected, run.folder, run.saved)
     else:
@@ -115,5 +117,6 @@ class Runner(contextlib.ExitStack):
                 run.saved, is_killed = max([run.saved, *crash.saves]), True
             assert run.reports and (run.output.error or not crash.kill), f"no kill: {run.output.text()}"
             run.folder = folders.describe(kernel.folder)
+            run.alarms = tuple(kernel.alarms())
         shutil.rmtree(kernel.folder)
         return run

@@ -70,6 +70,11 @@ class Trial:
                 differences.append(replace(found, names=frozenset()))
         self._judge(differences)
 
+    def check_alarms(self):
+        """Call it while everything equals plain Python, so that the first attempt cannot have differed."""
+        if alarms := self.kernel.alarms():
+            self.end(Verdict.SILENT, "\n".join(["false alarm:", *alarms]))
+
     def _judge(self, differences):
         if differences:
             shown = silent(differences, self.kernel.notices) or differences
@@ -109,4 +114,5 @@ class Runner(contextlib.ExitStack):
                 trial.run_magic("keep")
             with contextlib.suppress(SessionEnded):
                 trial.perform(steps)
+                trial.check_alarms()
         return trial

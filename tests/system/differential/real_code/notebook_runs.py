@@ -120,6 +120,7 @@ class Recorder:
             assert not described.error, described.error
             self.run.variables.update(json.loads(self._portable(file.read())))
         self._take_notices()
+        self.run.alarms = self.kernel.alarms()
         return self.run
 
 

@@ -43,6 +43,7 @@ class Run:
     notices: list = field(default_factory=list)
     variables: dict = field(default_factory=dict)
     failed: list = field(default_factory=list)  # numbers of the cells that raised
+    alarms: list = field(default_factory=list)  # see Kernel.alarms()
     cpu_seconds: float = 0
     peak_bytes: int = 0
     day: str = field(default_factory=lambda: datetime.date.today().isoformat())
@@ -138,6 +139,8 @@ def compare_with(plain_runs, run, cells, noise=()):
         if differences:
             is_excused = key in excused or (key in explained.failures and only_ends_early(differences))
             (result.noticed if is_excused else result.silent)[key] = excerpt(differences)
+    if run.alarms and not (result.varying or result.noticed or result.silent or result.reported):
+        result.silent["false alarm"] = "\n".join(run.alarms)
     return result
 
 

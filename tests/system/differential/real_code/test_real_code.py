@@ -148,6 +148,13 @@ def test_a_reported_loss_is_not_complete():
         assert compare_with([Run()], Run(notices=[[{"variables": listed}]]), []).outcome == outcome
 
 
+def test_an_alarm_is_false_unless_plain_runs_vary():
+    run = Run(variables={"a": "1"}, alarms=["Differs from the first attempt"], notices=[[]])
+    for other, outcome in ("1", SILENT), ("2", COMPLETE):
+        plain_runs = [Run(variables={"a": "1"}), Run(variables={"a": other})]
+        assert compare_with(plain_runs, run, []).outcome == outcome
+
+
 @pytest.mark.parametrize("plain, equal, different", [
     (["id 1f-a0 True", "id 1f-77 True"], "id c3-00 True", "id c3-00 False"),
     (["a 1\nsame\nb 1", "a 2\nsame\nb 1"], "a 3\nsame\nb 1", "a 3\nsame\nb 2"),

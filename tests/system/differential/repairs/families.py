@@ -36,6 +36,7 @@ def run(users, session):
         try:
             perform(user, session, outcomes)
             judge(session, outcomes)
+            user.require_no_alarm()
         except Failure as failure:
             outcomes[max(outcomes, default=0)] = Outcome.FAILED
             reason = str(failure)

@@ -27,6 +27,9 @@ HERE = Path(__file__).parent
 STOPPED, KILLED = "UsageError", "KernelDied"  # how the error of a run starts
 STOP_CODE = 2
 ASK_FIRST = "", "--apply"
+# The notice of a new exception is left out, because faults and cues raise theirs in repeated steps too.
+ALARM = re.compile(r"Differs from the first attempt: in repeated step .*")
+DAMAGE = "Stopped: in repeated step "
 
 
 @dataclass(frozen=True)
@@ -57,6 +60,11 @@ class User:
         self._cue_link = cue_link
         self._runs = itertools.count()
 
+    def require_no_alarm(self):
+        """Raises Failure if a run was said to differ from its first attempt, which only an edit can cause."""
+        if alarm := ALARM.search("\n".join(self.log)):
+            raise Failure(f"false alarm: {alarm[0]}")
+
     def snapshot(self):
         """Returns what a stop must leave as it is."""
         return {str(path.relative_to(self.folder)): path.read_bytes() for path in self.folder.rglob("*")
@@ -72,11 +80,19 @@ class User:
         output.stdout = re.split(rf"in run (?!{number}\n)\d+\n", output.stdout)[-1]
         return output
 
+    def _run_despite_damage(self, cues, option):
+        """Overrules the stop of a run whose loss an edit has made far worse than that of its witness."""
+        earlier = len(self.log)
+        output = self.run(cues, option)
+        if any(DAMAGE in entry for entry in self.log[earlier:]):
+            return self.run(cues, "--apply")
+        return output
+
     def resume(self, cues, options=ASK_FIRST):
         """Continues with the first option that works, or else as saved. Returns the outcome and the output."""
         before = self.snapshot()
         for option in options:
-            output = self.run(cues, option)
+            output = self._run_despite_damage(cues, option)
             if not output.error.startswith(STOPPED) or printed(output.stdout):
                 return (Outcome.APPLIED if option else Outcome.EQUAL), output
             require_same(before, self.snapshot(), "the stop has changed (plain: before it):")
@@ -124,8 +140,10 @@ class NotebookUser(User):
         else:
             self.kernel.write_notebook({name.replace(" ", "-"): text for name, text in self.cells.items()})
             output = self.kernel.run_as("command", command)
-        self.log += [*(notice.text for notice in self.kernel.notices), output.error]
+        self.log += [notice.text for notice in self.kernel.notices]
+        self.log += [*(text for _, text in self.kernel.verifications), output.error]
         self.kernel.notices.clear()
+        self.kernel.verifications.clear()
         return output
 
 
