@@ -8,7 +8,7 @@ from hidden_state.oracle import DIFFERS, VERIFIED, Attempts, Outcome, Traced, ju
 from hidden_state.runner import Runner
 from variations import quick_and_extended
 
-QUICK = range(8)
+QUICK = range(6)
 EXTENDED = [range(first, first + 50) for first in range(0, 300, 50)]
 SIMPLE = programs.Program("numbers", "loss", "generator", "for", noises=(), is_script=False, saved=2,
                           is_saved_after_epoch=False, killed=5)

@@ -233,7 +233,9 @@ if time.monotonic() - reported_at > 0.005:
 # Each assigns an integer to `drawn`, which is the same in all plain runs. In a kernel, rand() is not: ZeroMQ
 # seeds it and draws from it.
 HIDDEN_STATES = {
-    "dict by id": Part("visits = {}", "drawn = visits[id(OWNER)] = visits.get(id(OWNER), 0) + 1"),
+    # A restore corrects a key that is the bare id().
+    "dict by id": Part("visits = collections.Counter()",
+                       "visits[hex(id(OWNER))] += 1\ndrawn = visits[hex(id(OWNER))]"),
     "libc through ctypes": Part("", "drawn = ctypes.CDLL(None).lrand48()"),
     "libc in a library": Part("", "drawn = counters.in_libc()"),
     "native counter": Part("", "drawn = counters.in_native_memory()"),
