@@ -477,7 +477,6 @@ uint64_t head_begin(struct head *h, const char *process, int restore, uint64_t a
 {
     if (head_has_process(h, process))
         return h->seq;
-    h->run.cause[0] = '\0';
     head_set_text(&h->process, process);
     h->seq = 0;
     h->moved = 0;

@@ -303,6 +303,11 @@ void last_run_end(struct lineages *ls, const char *kernel, const char *cause, in
     update(h, cause, cell);
 }
 
+void last_run_reopen(struct head *h)
+{
+    h->run.cause[0] = '\0';
+}
+
 void last_run_claim(struct head *h)
 {
     update(h, "", 0);

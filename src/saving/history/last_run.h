@@ -32,6 +32,8 @@ bool last_run_is_tracked(const struct head *h);
 /* Whether a write for this lineage is under way; NULL: for any. None may be at meta_close(). */
 bool last_run_is_writing(const struct lineages *ls, const char *lineage);
 
+/* The kernel runs again after it had ended, as one whose ID another program reuses. */
+void last_run_reopen(struct head *h);
 /* A new process serves the kernel, with its earlier state if `restored`, and otherwise empty. */
 void last_run_new_process(struct head *h, bool restored);
 /* The kernel has the state of head_version() now, without having saved it. */

@@ -168,6 +168,11 @@ static int put_off(struct statejob *j, const struct err *e)
 static uint64_t begin_process(struct conn *c)
 {
     bool is_new = !head_has_process(c->head, c->process);
+    const struct statechan_conf *conf = &c->sc->conf;
+    /* A process that the stop has killed while it started may be heard only now. */
+    bool is_stopping = conf->life && conf->life(conf->arg, c->kernel) == STATECHAN_STOPPING;
+    if (is_new && !is_stopping)
+        last_run_reopen(c->head);
     uint64_t seq = head_begin(c->head, c->process, c->restore, c->at);
     if (c->restore)
         c->run = json_deep_copy(last_run_own(c->head));
