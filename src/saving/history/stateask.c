@@ -1,7 +1,6 @@
 #include "history/stateask.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -658,64 +657,17 @@ static int list_missing(struct ask *a, int fd, json_t *missing)
     return n;
 }
 
-/* An image of all bytes, each compared with its digest (`image` NULL), or one whose buffers are
- * mapped. */
-static int write_state(struct store *s, const struct chunk_id *body, struct stateask_image *image,
-                       struct err *e)
-{
-    struct version v = {0};
-    int rc = version_get(s, body, &v, e);
-    if (rc < 0)
-        return rc;
-    autofd int fd = memfd_create("reitos-state", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-    if (fd < 0)
-        rc = err_errno(e, errno, "memory for the state of a kernel");
-    else
-        rc = state_tree_map(s, &v.tree, fd, image ? &image->files : NULL, e);
-    version_free(&v);
-    if (rc >= 0 &&
-        fcntl(fd, F_ADD_SEALS, F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK | F_SEAL_SEAL) < 0)
-        rc = err_errno(e, errno, "sealing the state of a kernel");
-    return rc < 0 ? rc : STEAL_FD(fd);
-}
-
 static void do_verify(struct ask *a)
 {
     const struct version_ref *v = asked(a, "version", "head");
     if (!v || !has_state(a, v))
         return;
-    autofd int fd = write_state(a->conf.store, &v->body, NULL, &a->e);
+    autofd int fd = stateask_write_image(a->conf.store, &v->body, &a->e);
     autojson json_t *missing = json_array();
     int n = fd < 0 ? fd : list_missing(a, fd, missing);
     if (n >= 0)
         a->answer = json_pack("{s:I,s:i,s:O}", "version", (json_int_t)v->number, "names", n,
                               "missing", missing);
-}
-
-int stateask_map(struct store *s, const struct chunk_id *body, struct stateask_image *ret,
-                 struct err *e)
-{
-    struct stateask_image made = {.fd = -1, .files.skip_unavailable = mirror_is_unreachable(s)};
-    made.files.lost = json_object();
-    remote_prepare_mapping(s, body);
-    made.fd = write_state(s, body, &made, e);
-    if (made.fd < 0) {
-        int rc = made.fd;
-        stateask_unmap(&made);
-        return rc;
-    }
-    *ret = made;
-    return 0;
-}
-
-void stateask_unmap(struct stateask_image *i)
-{
-    if (i->fd > 0)
-        close(i->fd);
-    while (i->files.n > 0)
-        close(i->files.fds[--i->files.n]);
-    json_decref(STEAL(i->files.lost));
-    i->fd = -1;
 }
 
 static void do_whole(struct ask *a)

@@ -59,6 +59,8 @@ void stateask(const struct stateask_conf *c, const char *lineage, uint64_t at, c
 /* The image of a version. Blocks. Large buffers are only mapped, and not checked. */
 int stateask_map(struct store *s, const struct chunk_id *body, struct stateask_image *ret,
                  struct err *e) WARN_UNUSED;
+/* Returns a sealed file with all bytes of a version, each checked against its digest. Blocks. */
+int stateask_write_image(struct store *s, const struct chunk_id *body, struct err *e) WARN_UNUSED;
 void stateask_unmap(struct stateask_image *i); /* closes the files; zeroed ones have none */
 
 #endif
