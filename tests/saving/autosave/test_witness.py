@@ -177,6 +177,16 @@ def test_rounding_is_close(cli):
     assert result["text"] == "Close: the 5 repeated steps match, except for rounding, as in `layer.w`."
 
 
+def test_fault_that_follows_rounding_differs(cli):
+    extra = "if is_continued(): layer.w = np.nextafter(layer.w, 9) * (1 + 0.3 * (step == 7))"
+    assert "repeated step 4 (step=7), `layer.w`" in kill_and_continue(cli, program(extra))["text"]
+
+
+def test_equal_batches_alone_verify_nothing(cli):
+    source = program(step="Layer.bias += x.sum()\n", setup="Layer.bias = 0.0")
+    assert kill_and_continue(cli, source)["code"] == "witness-without-values"
+
+
 @pytest.mark.parametrize("loop", ["for step, x in enumerate(batches(10 ** 9)):",
                                   "step = -1\nfor x in batches(10 ** 9):\n    step = step + 1"],
                          ids=["by position", "by count"])

@@ -14,7 +14,8 @@ So a value that differs while all weights are equal has not reached the training
 that the function of a thread assigns, while the program has threads.
 
 Rounding errors grow from step to step, until nothing tells them from a fault. The first step in which floats
-differ therefore decides whether they are *close*. From then on, only the batch and the generators are compared.
+differ therefore decides whether they are *close*. From then on, a run on a GPU compares only the batch and the
+generators. A run on the CPU still compares floats, within the bounds for a GPU.
 """
 
 from __future__ import annotations
@@ -64,11 +65,11 @@ def _is_within(difference: Difference, share: float) -> bool:
     return difference.distance <= share * max(map(abs, difference.old.sums), default=0)
 
 
-def _is_close(difference: Difference, uses_device: bool) -> bool:
+def _is_close(difference: Difference, is_lenient: bool) -> bool:
     old = difference.old
     if difference.distance <= old.rounding:
         return True
-    if not uses_device:
+    if not is_lenient:
         return False
     if len(old.sums) == 1 and _is_within(difference, DEVICE_NUMBER_SHARE):
         return True
@@ -103,7 +104,7 @@ class Comparison:
         self._find_volatile = functools.cache(find_volatile)
         self._loss = Probe(LOSS, 0, witness.loss_name, ())
         self._changed: set[Probe] = set()  # in the first attempt
-        self._telling: set[Probe] = set()  # those of them that say more than the position
+        self._telling: set[Probe] = set()  # those of them that show what the steps have computed
         self._trained_roles: set[str] = set()  # of the float arrays among them
         self._owners: set[tuple[object, ...]] = set()  # of those arrays
         self._uses_device = False
@@ -122,7 +123,8 @@ class Comparison:
             if baseline is not None and value.digest == baseline.digest:
                 continue
             self._changed.add(probe)
-            if baseline is None or not _only_counts(step, baseline, value):
+            is_input = probe.role in (probes.BATCH, probes.GENERATOR)
+            if not is_input and (baseline is None or not _only_counts(step, baseline, value)):
                 self._telling.add(probe)
             if probe.role in TRAINED and value.rounding:
                 self._trained_roles.add(probe.role)
@@ -167,18 +169,22 @@ class Comparison:
                 self.has_evidence = True
         found.sort(key=lambda each: FIRST_NAMED.index(each.probe.role))
         self.first_difference = next(filter(_is_discrete, found), None)
-        if found and not self.first_difference and not self.first_close:
-            self._judge_floats(found)
+        if not found or self.first_difference:
+            return
+        if not self.first_close:
+            self._judge_floats(found, is_lenient=self._uses_device)
+        elif not self._uses_device:
+            self._judge_floats(found, is_lenient=True)
 
-    def _judge_floats(self, found: list[Difference]) -> None:
-        """Decides about the first step in which anything differs."""
+    def _judge_floats(self, found: list[Difference], is_lenient: bool) -> None:
+        """Decides whether a step's differences are close. `is_lenient` selects the bounds for a GPU."""
         trained = [each for each in found if each.probe.role in TRAINED and each.old.rounding]
         judged = trained or found
-        far = [each for each in judged if not each.old.rounding or not _is_close(each, self._uses_device)]
+        far = [each for each in judged if not each.old.rounding or not _is_close(each, is_lenient)]
         if far and (far[0].probe.role == LOSS or len(far) > (1 - CLOSE_SHARE) * len(judged)):
             self.first_difference = far[0]
         else:
-            self.first_close = judged[0]
+            self.first_close = self.first_close or judged[0]
             self.has_evidence = True
 
 
@@ -187,11 +193,10 @@ class LossWatch:
 
     def __init__(self, witness: Witness) -> None:
         losses = [step.loss for step in witness.steps if step.loss is not None]
-        self._needed = min(DAMAGED_STEPS, len(losses))
         losses += [series.loss for series in witness.series if series.loss is not None]
         self.worst = max(losses, default=math.inf)
         self._limit: float | None = None  # None if the first attempt has no loss, or had diverged itself
-        if self._needed and all(map(math.isfinite, losses)) and any(losses):
+        if all(map(math.isfinite, losses)) and any(losses):
             self._limit = self.worst + max(map(abs, losses))
         self._bad_steps = 0
 
@@ -205,4 +210,4 @@ class LossWatch:
         if loss is None or self._limit is None:
             return False
         self._bad_steps = 0 if loss <= self._limit else self._bad_steps + 1  # NaN compares as False
-        return self._bad_steps >= self._needed
+        return self._bad_steps >= DAMAGED_STEPS
