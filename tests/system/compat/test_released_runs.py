@@ -16,7 +16,10 @@ def test_unfinished_run_is_listed_and_deleted(archive):
     with extracted_in_place(archive):
         reitos = Installation(BUILD, PLACE, VENV / "bin/python")
         listed = reitos.json("runs")["runs"]
-        assert listed and all(row["state"] in ("stopped", "unknown") for row in listed)
+        states = {"stopped", "unknown"}
+        if any(PLACE.rglob("run-status/*")):  # from 0.5.0 on, a run publishes how it has ended
+            states |= {"killed", "failed", "interrupted"}
+        assert listed and all(row["state"] in states for row in listed), [row["state"] for row in listed]
         assert all(row["bytes"] and row["saved_at"] and not row["damaged"] for row in listed)
         assert len(listed) == 1 or {row["kind"] for row in listed} == {"notebook"}
         for row in listed:
