@@ -358,7 +358,7 @@ class _Attempt:
         work: dict[str, float] | None = running.get("work")
         cell.execution.resume_clocks(work, running.get("written"))
         has_changes = bool(self._plan.changes or cell.applied_changes or cell.execution.inexact)
-        cell.witness.verify(self._verifier, running.get("witnessed", False), has_changes)
+        cell.witness.verify(self._verifier, output, running.get("witnessed", False), has_changes)
         return work
 
 

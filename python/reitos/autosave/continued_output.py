@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import time
 from typing import Any
 
@@ -38,7 +39,8 @@ class ContinuedOutput:
         self._source_note = source_note
         self._transcript, self._metadata = transcript, metadata
         self._updates = displays.FirstUpdates()
-        self._report: dict[str, Any] | None = None  # of an automatic continuation
+        self._report: list[str] = []  # the lines about an automatic continuation
+        self._report_id = os.urandom(8).hex()
         self._clears = 0  # when that was shown
         self._stop_filtering = host.filter_displays(self._updates)
 
@@ -88,10 +90,24 @@ class ContinuedOutput:
         if crash["crashes"] > 1:
             when = f"{crash['crashes']} times, last {when}"
         line = message("cell-continued-automatically", when=when, reason=crash["reason"], saved=autosave.time)
-        self._report = Notice(losses.join([line, *notes])).content()
-        del self._report["metadata"]["reitos"]["notice"]  # nobody may have seen it, so a save must keep it
+        self._report = [line, *notes]
         self._clears = self._transcript.count_clears()
-        self._transcript.publish("display_data", self._report)
+        self._publish_report("display_data")
+
+    def _publish_report(self, kind: str) -> None:
+        assert self._transcript is not None
+        content = Notice(losses.join(self._report)).content()
+        del content["metadata"]["reitos"]["notice"]  # nobody may have seen it, so a save must keep it
+        content["transient"] = {"display_id": self._report_id}
+        self._transcript.publish(kind, content)
+
+    def show_verification(self, text: str, is_warning: bool) -> None:
+        """Shows the result of the repeated steps. An automatic continuation keeps it with its report."""
+        if self._report:
+            self._report.insert(1, text)
+            self._publish_report("update_display_data")
+        if is_warning or not self._report:
+            self._notices.show(text, is_warning)
 
     def end(self) -> None:
         self._stop_filtering()
@@ -100,4 +116,4 @@ class ContinuedOutput:
                 if self._transcript:
                     self._transcript.publish("update_display_data", bar)
         if self._report and self._transcript and self._transcript.count_clears() > self._clears:
-            self._transcript.publish("display_data", self._report)
+            self._publish_report("display_data")

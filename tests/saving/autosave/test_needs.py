@@ -212,7 +212,9 @@ for i in range(6):
     ("for epoch in range(5):\n    now = epoch, 1250", "at the end of epoch 3")])
 def test_exact_continuation_shows_one_line_with_its_place(nb, loops, place):
     nb.run_until_killed(f"{loops}\n    save_if(now == (3, 1250)); kill_if(now[0] == 4)")
-    assert re.fullmatch(rf"Continuing {place} \([\d :-]+\)\.\s*", nb.shown(nb.run("%reitos continue")))
+    first, result = nb.shown(nb.run("%reitos continue")).strip().splitlines()
+    assert re.fullmatch(rf"Continuing {place} \([\d :-]+\)\.", first)
+    assert re.match("Verified|Not verified", result)
 
 
 def test_counter_of_a_librarys_inner_loop_is_not_given_as_the_place(nb):

@@ -28,7 +28,7 @@ class Stopped(LongCellNotebook):
         count = unfinished["count"] if unfinished else 0
         wait_until(lambda: self.model()["unfinished"] == count, "the dashboard to agree")
         assert not unfinished or re.search(rf"Cell \[{count}\] .*`%reitos continue", said), said
-        assert unfinished or "Cell [" not in said, said
+        assert unfinished or not re.search(r"Cell \[\d+\] (?!has continued\.)", said), said
         return unfinished
 
     def interrupt(self, code):

@@ -80,7 +80,8 @@ def test_killed_cell_stays_unfinished_with_its_queue_until_it_continues(nb):
     assert {"done", "i", "result", "other"} & set(unfinished["changes"]) == {"done", "i", "result"}
     wait_until(lambda: nb.model()["unfinished"] == 2, "the mark for the dashboard")
     nb.run(unfinished["command"], cell_id="c1")
-    assert [output.get("text") for output in nb.outputs()] == [None, LOG]
+    first, *others = nb.outputs()
+    assert "text" not in first and "".join(output.get("text", "") for output in others) == LOG
     assert nb.unfinished() is None
     wait_until(lambda: not nb.model()["unfinished"], "the end of the mark")
 
@@ -112,7 +113,8 @@ def test_cell_continues_automatically_with_the_output_of_an_undisturbed_run(nb, 
     nb.choose(True)
     assert nb.collect(nb.run_all(cell)[1]).text == "16\n"
     outputs = nb.outputs()
-    line = outputs.pop(-1 if name == "cleared" else 0)["data"]["text/plain"]
+    line, result = outputs.pop(-1 if name == "cleared" else 0)["data"]["text/plain"].splitlines()
+    assert result.startswith("Not verified: no step")
     assert re.fullmatch(r"The kernel crashed 2 times, .*signal 9.* automatically from [\d: -]+\.", line)
     assert outputs == expected
     nb.wait_for_event("continued", "1|killed by signal 9")

@@ -52,15 +52,20 @@ def matches(shown, printed, numbers_vary=False):
 
 
 def visible_output(result):
-    parts = []
+    parts, notices = [], {}
     for message in result.messages:
         kind, content = message["header"]["msg_type"], message["content"]
         if kind == "stream":
             parts.append(content["text"])
         elif kind in ("display_data", "execute_result"):
+            if "reitos" in content["metadata"]:
+                notices[content.get("transient", {}).get("display_id")] = len(parts)
             parts.append(content["data"]["text/plain"] + "\n")
+        elif kind == "update_display_data" and content["transient"]["display_id"] in notices:
+            parts[notices[content["transient"]["display_id"]]] = content["data"]["text/plain"] + "\n"
         elif kind == "clear_output":
             parts.clear()
+            notices.clear()
     return "".join(parts)
 
 

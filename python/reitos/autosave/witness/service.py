@@ -13,6 +13,7 @@ from reitos.state.saving.saver import Saver
 from reitos.wording import messages
 
 if TYPE_CHECKING:
+    from reitos.autosave.continued_output import ContinuedOutput
     from reitos.autosave.running_cell import RunningCell
     from reitos.autosave.witness.verifier import Verifier
 
@@ -31,6 +32,7 @@ class Witnessing:
         self.store = WitnessStore(saver)
         self._recorder: Recorder | None = None
         self._verifier: Verifier | None = None
+        self._output: ContinuedOutput | None = None  # set with the verifier
         self._is_recordable = False  # the loop of the savepoint that is being taken can have a witness
         cell.pause.reached.subscribe(self._mark_final)
 
@@ -89,9 +91,10 @@ class Witnessing:
 
     # ---- comparing ----
 
-    def verify(self, verifier: Verifier, is_expected: bool, has_changes: bool) -> None:
-        """Compares the steps that the cell is about to repeat. Verifier.start() describes the arguments."""
+    def verify(self, verifier: Verifier, output: ContinuedOutput, is_expected: bool, has_changes: bool) -> None:
+        """Compares the steps that the cell is about to repeat. Verifier.start() describes the last two."""
         self._verifier = verifier
+        self._output = output
         verifier.start(is_expected, has_changes)
 
     def on_error(self, error: BaseException) -> None:
@@ -112,4 +115,5 @@ class Witnessing:
             if result.state != DIFFERS:
                 text = messages.from_record(min(results, key=_rank_of)["notice"]) if results else ""
         if text:
-            cell.notices.show(text, loud=result.state == DIFFERS)
+            assert self._output is not None
+            self._output.show_verification(text, is_warning=result.state == DIFFERS)
