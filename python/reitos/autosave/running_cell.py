@@ -40,7 +40,16 @@ from typing import Any, Protocol
 
 from reitos import _state
 from reitos.analysis import parsing
-from reitos.autosave import NotResumable, call_stack, displays, lightning_display, position, progress, run_magic
+from reitos.autosave import (
+    NotResumable,
+    call_stack,
+    displays,
+    lightning_display,
+    position,
+    progress,
+    run_magic,
+    watcher,
+)
 from reitos.autosave.before_pause import PauseDelay
 from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
@@ -336,6 +345,7 @@ class RunningCell:
         """Returns whether a savepoint is due, and if so starts the search for a boundary. For any thread."""
         if not self.schedule.resumable_is_due():
             return False
+        watcher.prevent_spinning()
         if self._is_polled:
             return True
         self._is_polled = True

@@ -19,6 +19,27 @@ TRACING = Patch("The trace function, os.register_at_fork",
                 "Finds the end of an iteration, for a savepoint or for a step of its witness.")
 
 
+class _Probe(BaseException):
+    """Raised and caught by prevent_spinning()."""
+
+
+def prevent_spinning() -> None:
+    """Keeps a traced main thread from spinning at the start of a function. For any thread.
+
+    Python 3.11 repeats that instruction while its flag for asynchronous exceptions is set. The flag stays set
+    if the exception is meant for a thread that is blocked. Any thread clears it by taking one of its own, and
+    the blocked thread sets it again when it wakes.
+    """
+    if sys.version_info[:2] != (3, 11):
+        return
+    try:
+        _state.raise_asynchronously(_Probe)
+        for _ in range(2):  # a backward jump checks the flag
+            pass
+    except _Probe:
+        pass
+
+
 class Offsets(set[int]):
     """Where a frame stops, from the monotonic time `ready_at` on."""
 
@@ -45,6 +66,7 @@ class Watcher(dict[types.FrameType, Offsets]):
 
     def start(self) -> None:
         assert self.can_start()
+        prevent_spinning()
         TRACING.install(_state.trace_frames, self)
 
     def stop(self) -> None:

@@ -172,6 +172,23 @@ def start():
     assert kill_and_continue(cli, source)["state"] == "verified"
 
 
+BLOCKED_THREAD = """\
+import ctypes, threading
+def block():
+    threading.Event().wait()
+def stop_a_blocked_thread():
+    thread = threading.Thread(target=block, daemon=True)
+    thread.start()
+    time.sleep(0.05)
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread.ident), ctypes.py_object(SystemExit))
+"""
+
+
+def test_exception_for_a_blocked_thread_does_not_hang_a_traced_loop(cli):
+    source = program("if step in (1, 5): stop_a_blocked_thread()", setup=BLOCKED_THREAD)
+    assert kill_and_continue(cli, source)["state"] == "verified"
+
+
 def test_rounding_is_close(cli):
     result = kill_and_continue(cli, program("if is_continued(): layer.w = np.nextafter(layer.w, 9)"))
     assert result["text"] == "Close: the 5 repeated steps match, except for rounding, as in `layer.w`."
