@@ -259,7 +259,7 @@ class _Attempt:
 
     def read_witness(self) -> None:
         """Reads the record of the steps that the first attempt took after the savepoint."""
-        self._verifier = Verifier(self._cell, self._autosave.undo_log, self._cell.witness.store)
+        self._verifier = Verifier(self._cell, self._autosave, self._cell.witness.store)
 
     def _load(self) -> None:
         autosave = self._autosave

@@ -17,6 +17,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.going_back import Ask, GoingBack
 from reitos.autosave.merge import markers
 from reitos.autosave.transcript import Transcript
+from reitos.autosave.witness.verification import Verification
 from reitos.resources import resource_requests
 from reitos.state.common import continue_options
 from reitos.state.common.timeline import Point
@@ -85,6 +86,7 @@ class Autosave:
     recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
     caveat: str | None = None  # why it is inexact although it is resumable; see caveats.py
     first_unsaved: int | None = None  # the first earlier cell that `parent` may lack
+    verification: Verification | None = None  # of the attempt that has taken it
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -113,6 +115,7 @@ class Autosave:
                    is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
                    caveat=from_record(caveat) if caveat else None,
                    first_unsaved=shown["autosave"].get("first_unsaved"),
+                   verification=Verification.from_record(shown["autosave"].get("verification")),
                    recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))
 
     def find_verdict(self) -> verdict.Verdict | None:

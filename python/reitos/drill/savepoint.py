@@ -80,12 +80,13 @@ class DrillSavepoint:
 
     def start(self) -> None:
         """Starts the search."""
+        self._cell.witness.is_thorough = True
         self._cell.saved.subscribe(self._on_savepoint)
         self._cell.host.timer.schedule(self._poll)
 
     def close(self) -> None:
         """Returns the run to its usual savepoints. For any thread."""
-        self._cell.schedule.is_held = False
+        self._cell.schedule.is_held = self._cell.witness.is_thorough = False
         self.state = CLOSED
 
     def describe(self) -> dict[str, Any]:
@@ -134,6 +135,7 @@ class DrillSavepoint:
         verification = cell.execution.verification
         if verification and verification.state == PENDING:  # of an earlier kill
             return
+        cell.execution.verification = None  # the savepoint must not pass an earlier result on to the drill
         service.observe_optimizer_steps()
         if self.waits_for_others() or not cell.is_in_loop():
             return

@@ -92,6 +92,8 @@ def test_script_is_killed_in_its_training_verified_and_paused(cli):
     [status] = read_all(cli.data)
     assert (status["state"], status["command"]["options"]) == ("paused", ["--resume"])
     finish(cli, *RUN, "--", "--lr", "1")
+    [status] = read_all(cli.data)
+    assert (status["state"], status["verification"]["state"]) == ("finished", "verified")
 
 
 def test_hidden_state_fails_the_drill(cli):

@@ -210,8 +210,9 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
     continued = nb.run("%reitos continue", timeout=scaled(300))
     assert "Continuing " in nb.shown(continued), continued.text
     if name in PLACES:
-        [notice] = [shown["content"]["data"]["text/plain"] for shown in continued.of("display_data")
-                    if "reitos" in shown["content"]["metadata"]]
+        notice, result = [shown["content"]["data"]["text/plain"] for shown in continued.of("display_data")
+                          if "reitos" in shown["content"]["metadata"]]
+        assert result.startswith(("Verified", "Not verified: no step"))
         assert re.fullmatch(rf"Continuing at {PLACES[name]} \([\d :-]+\)\.", notice)
     assert "no longer produce" not in continued.text
     assert nb.value(WEIGHTS) == expected

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.analysis import parsing
-from reitos.autosave import NotResumable, call_stack
+from reitos.autosave import NotResumable, call_stack, watcher
 from reitos.autosave.call_stack import Level
 from reitos.autosave.witness import observation, places, probes, steps, storage
 from reitos.autosave.witness.follower import Follower
@@ -110,6 +110,8 @@ class Recorder:
         if self._events is not None:
             events, self._events = self._events, _state.count_traced_events()
             self._cost += EVENT_S * (self._events - events)
+        if self._cell.witness.is_thorough and self._count < NEAR_STEPS:
+            return True
         first = max(FIRST_SHARE * self._cell.schedule.expected_interval(), FIRST_MIN_S)
         if self._count < SURVEYED_STEPS:
             first = max(first, FIRST_STEPS_S)
@@ -164,6 +166,8 @@ class Recorder:
             if text := steps.thin(self._lines, TEXT_MAX - len(steps.mark_line(steps.STOPPED))):
                 self._store.send(os.path.basename(self._folder), text)
         is_tracing = self._events is not None
+        if is_tracing:
+            watcher.prevent_spinning()
         if (is_due or is_tracing) and not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._on_poll):

@@ -30,6 +30,7 @@ class Witnessing:
         self._cell = cell
         self._saver = saver
         self.store = WitnessStore(saver)
+        self.is_thorough = False  # a drill waits for the first steps, so they are recorded whatever they cost
         self._recorder: Recorder | None = None
         self._verifier: Verifier | None = None
         self._output: ContinuedOutput | None = None  # set with the verifier

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from reitos.wording.losses import code_of
+from reitos.wording.messages import coded
 
 # These states are stored.
 DIFFERS = "differs"
@@ -27,3 +28,10 @@ class Verification(NamedTuple):
         """Returns the field `verification` of a run's status and of its savepoints."""
         return {"state": self.state, "code": code_of(self.text), "text": str(self.text), "steps": self.steps,
                 "stopped": self.has_stopped}
+
+    @classmethod
+    def from_record(cls, record: Any) -> Verification | None:
+        """Returns None if the record is absent, or has a state that this release does not know."""
+        if not isinstance(record, dict) or record.get("state") not in WORST_FIRST:
+            return None
+        return cls(record["state"], coded(record["code"], record["text"]), record["steps"])

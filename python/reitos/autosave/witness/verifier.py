@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from reitos import _state
-from reitos.autosave import progress
+from reitos.autosave import progress, watcher
 from reitos.autosave.call_stack import Level
 from reitos.autosave.witness import observation, places, steps, storage, volatile
 from reitos.autosave.witness.comparison import Comparison, LossWatch
@@ -44,6 +44,7 @@ from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.running_cell import RunningCell
+    from reitos.autosave.savepoints import Autosave
 
 POLL_S = 1
 SLOWDOWN = 3  # times the first attempt's seconds, which the next step may take, and:
@@ -62,14 +63,15 @@ class RunStopped(BaseException):
 
 
 class Verifier:
-    """Of one continuation. For the main thread, except _on_timer(). `log` names the savepoint's undo log."""
+    """Of one continuation. For the main thread, except _on_timer()."""
 
-    def __init__(self, cell: RunningCell, log: str, store: WitnessStore) -> None:
+    def __init__(self, cell: RunningCell, savepoint: Autosave, store: WitnessStore) -> None:
         self._cell = cell
-        self._log = log
+        self._log = savepoint.undo_log
+        self._earlier = savepoint.verification
         self._store = store
         self._pid = os.getpid()
-        self._folder = cell.files.find_log(log)
+        self._folder = cell.files.find_log(self._log)
         self._text = self._read()
         self._witness = steps.parse(self._text)
         # Every rank overrules the stop, even if another one has ended the job before it could stop itself.
@@ -137,7 +139,10 @@ class Verifier:
         self._results = Results(has_changes)
         if not self._waiting:
             is_expected &= steps.FINAL not in self._witness.marks
-            self._publish(self._results.without_witness(is_expected), is_shown=is_expected)
+            result = self._results.without_witness(is_expected)
+            if self._earlier and self._earlier.state != PENDING and not is_expected and not has_changes:
+                result = self._earlier  # a pause, as after a drill, does not undo it
+            self._publish(result, is_shown=is_expected)
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
         if not self._follower.start(routes):
@@ -159,6 +164,7 @@ class Verifier:
         if not self._is_active:
             return
         self._cell.host.timer.call_later(POLL_S, self._on_timer)
+        watcher.prevent_spinning()
         if gate.is_waiting():
             self._deadline += POLL_S
         if time.monotonic() >= self._deadline:
@@ -195,7 +201,7 @@ class Verifier:
         if not self._is_active or os.getpid() != self._pid or not isinstance(error, Exception):
             return
         self._end()
-        self._publish(self._results.of_error(error, sum(self._passes.values())))
+        self._publish(self._results.of_error(error, self._count_steps()))
 
     def _publish(self, result: Verification, is_shown: bool = True) -> None:
         self._cell.witness.report(result, is_shown)
@@ -264,8 +270,12 @@ class Verifier:
             self._publish(self._results.of_difference(difference, self._place))
         self._watch_loss(new.loss, levels)
 
+    def _count_steps(self) -> int:
+        """Returns the passes of the busiest loop. Nested ones pass their boundaries in the same step."""
+        return max(self._passes.values(), default=0)
+
     def _describe_place(self, levels: list[Level]) -> Place:
-        return Place(sum(self._passes.values()), progress.describe_counters(levels))
+        return Place(self._count_steps(), progress.describe_counters(levels))
 
     def _watch_loss(self, loss: float | None, levels: list[Level]) -> None:
         if not self._may_stop or not self._losses.shows_damage(loss):

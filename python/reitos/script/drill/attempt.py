@@ -81,7 +81,7 @@ class Attempt:
     """Starts `command`. With `is_quiet`, its standard output goes to standard error. Raises OSError."""
 
     def __init__(self, name: str, command: list[str], data: str, signals: Signals, is_quiet: bool) -> None:
-        self._id = f"{name}-{os.urandom(8).hex()}"
+        self._id = f"{name}-{os.urandom(8).hex()}-{os.getpid()}"  # see in_program.py
         self._folder = f"{data}/{record_file.FOLDER}"
         self._signals = signals
         self._records: dict[str, Record] = {}

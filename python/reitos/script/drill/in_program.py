@@ -25,6 +25,12 @@ def _is_shell_command(origin: dict[str, Any]) -> bool:
     return program.endswith(".sh") or os.path.basename(program) in SHELLS
 
 
+def _find_report_file(attempt: str) -> str | None:
+    """Returns the file to which the drill's own standard output goes. Its process ID ends the attempt's."""
+    path = os.path.realpath(f"/proc/{attempt.rpartition('-')[2]}/fd/1")
+    return path if os.path.isfile(path) else None
+
+
 class ProgramDrill:
     """`origin` describes the `reitos run` that a drill has started. For the main thread, except where noted."""
 
@@ -34,6 +40,9 @@ class ProgramDrill:
         self._keeper = keeper
         self._publisher = publisher
         self._fields = {"attempt": origin["drill"], "load_failure": load_failure or None}
+        if report_file := _find_report_file(origin["drill"]):  # with --json, it is not the program's output
+            keeper.files.ignored.add(report_file)
+            keeper.files.console_logs.add(report_file)
         self._publish()
 
     def _publish(self, **changes: object) -> None:
