@@ -8,6 +8,7 @@ from pathlib import Path
 
 from plain_cache import plain_result
 from rank_jobs import RankJob
+from verification_lines import other_lines
 from waiting import scaled
 
 CUES = Path(__file__).with_name("child_cues.py")
@@ -71,7 +72,7 @@ class ChildJob(RankJob):
         done = self.start("run", *words, preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
         (self.work / ".cache/first").write_text(str(done.pid))
         done.out, done.err = done.communicate(timeout=scaled(900))
-        done.notices = [line for line in done.err.splitlines() if line.startswith("reitos")]
+        done.notices = [line for line in other_lines(done.err.splitlines()) if line.startswith("reitos")]
         print(done.out, *(line for line in done.err.splitlines() if not line.startswith("[rank")), sep="\n")
         self.outputs.append(done.out)
         assert not (self.work / ".cache/stop").exists()

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from cli import BUILD, Cli
 from cuda_double import ML_PYTHON
+from verification_lines import other_lines
 from waiting import scaled
 
 # It precedes HEADER under srun or mpirun, as in programs that are written for those.
@@ -127,7 +128,7 @@ class RankJob(Cli):
         self.env["FIRST_ATTEMPT"] = str(int(self.kills()[-1][0]) + 1 if self.kills() else 0)
         done = self.start("run", "--resume", "--", self.python, *launcher, "train.py")
         done.out, done.err = done.communicate(timeout=scaled(1800))
-        done.notices = [line for line in done.err.splitlines() if line.startswith("reitos")]
+        done.notices = [line for line in other_lines(done.err.splitlines()) if line.startswith("reitos")]
         print(done.err)
         return done
 

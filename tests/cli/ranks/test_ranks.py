@@ -4,6 +4,7 @@ import random
 
 import pytest
 from rank_jobs import DDP
+from verification_lines import verifications_in
 
 FEATURES = '''
 import contextlib, copy
@@ -177,6 +178,7 @@ KILL_IN_SAVEPOINT = [["rank", 1, "encoded", 3]]  # the others store a generation
 def assert_continued_once(done):
     starts = sorted(notice.split()[1:3] for notice in done.notices)
     assert [words[0] for words in starts] == ["Continuing", "Files"] and starts[1][1] == "returned"
+    assert len(verifications_in(done.err.splitlines())) <= 1  # the ranks agree on one line
 
 
 def test_ddp_continues_after_a_rank_is_killed_in_a_savepoint(job):

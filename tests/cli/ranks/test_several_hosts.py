@@ -18,6 +18,7 @@ import pytest
 from cli import BUILD, PYTHON
 from cuda_double import ML_PYTHON
 from rank_jobs import DDP
+from verification_lines import other_lines
 from waiting import scaled, wait_until
 
 sys.path.insert(0, str(BUILD / "python"))
@@ -68,7 +69,8 @@ def finish(processes):
     finally:
         for process in processes:
             process.kill()
-    return [line for process in processes for line in process.err.splitlines() if line.startswith("reitos")]
+    lines = [line for process in processes for line in other_lines(process.err.splitlines())]
+    return [line for line in lines if line.startswith("reitos")]
 
 
 class Hosts:

@@ -11,6 +11,7 @@ from cli import BUILD
 from hpc import needs_slurm
 from rank_jobs import DDP, HEADER, RANK_FROM_TASK
 from slurm import Slurm
+from verification_lines import other_lines
 from waiting import scaled, wait_until
 
 pytestmark = [pytest.mark.extended, needs_slurm, pytest.mark.timeout(1800)]
@@ -118,6 +119,7 @@ class Batch:
         assert "weights2" in self.job.results("run") and self.job.results("run") == self.job.results("plain")
         assert [output.count(f"step {step} of") for step in range(steps)] == [3] * steps
         notices = [line.split(" at ")[0] for line in output.splitlines() if line.startswith("reitos")]
+        notices = other_lines(notices)
         notices = [line for line in notices if "by one launcher" not in line]  # its files are on a local disk
         assert notices == ["reitos: The same command continues", "reitos: Continuing"] * stops
         assert not list(self.job.work.glob("*.resume*"))

@@ -10,6 +10,7 @@ import fragile
 import pytest
 from cli import BUILD, PYTHON
 from rank_jobs import DDP, RANK_FROM_TASK
+from verification_lines import other_lines
 from waiting import scaled
 
 sys.path.insert(0, str(BUILD / "python"))
@@ -103,7 +104,7 @@ def shell(job):
         done = subprocess.run(["bash", "-c", command], cwd=job.work, env=job.env, stdin=subprocess.DEVNULL,
                               capture_output=True, text=True, timeout=scaled(900), check=False)
         done.out = done.stdout
-        done.notices = [line for line in done.stderr.splitlines() if line.startswith("reitos")]
+        done.notices = [line for line in other_lines(done.stderr.splitlines()) if line.startswith("reitos")]
         print(done.stdout, done.stderr)
         return done
 

@@ -57,7 +57,7 @@ def test_a_loop_continues_on_a_new_machine(machine, tmp_path):
     offer = kernel.run(first)
     assert "`%reitos continue` continues cell [3]" in offer and "`%reitos resume` loads" in offer, offer
     assert f"mirrored to {tmp_path}/mirror" in offer
-    shown = kernel.run("%reitos continue")
+    shown = re.sub(r"(Verified|Not verified): [^.]*\.\s*", "", kernel.run("%reitos continue"))
     assert re.fullmatch(r"Continuing at the end of step 3 \S+\s+(0 1 2 3 )?4 5 6 7 8 9", shown), shown
     assert kernel.run(CHECK) == "True True"
     assert "has saved state" not in kernel.run("%reitos status")

@@ -6,6 +6,7 @@ import signal
 import pytest
 from cli import REPO, Cli
 from long_cells import CUES, install_cues
+from verification_lines import other_lines
 
 LOOP = """
     for step in range(6):
@@ -92,7 +93,7 @@ def continued_lines(cli, text, *arguments):
     command = "run", "train.py", "--resume", "--", *arguments
     cli(*command, rc=-signal.SIGKILL)
     done = cli(*command)
-    notices = [line for line in done.err.splitlines() if line.startswith("reitos:")]
+    notices = [line for line in other_lines(done.err.splitlines()) if line.startswith("reitos:")]
     assert notices[0].startswith("reitos: Continuing") and all("Files returned" in line for line in notices[1:])
     return [line for line in done.out.splitlines() if not line.startswith("[")]  # Hydra's log
 

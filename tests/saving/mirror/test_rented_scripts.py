@@ -11,6 +11,7 @@ from cuda_double import ML_PYTHON
 from long_cells import CUES
 from mirrored_home import container_layer
 from rented_machine import RUN, RentedMachine, tree
+from verification_lines import other_lines
 from waiting import DEADLINE, scaled
 
 from daemon import free_port
@@ -160,7 +161,7 @@ def test_same_files_and_result_as_plain_python(rent, bucket):
     done = machine(*RUN)
     assert done.out == output[output.index("step 3"):]
     assert tree(machine.work) == files
-    said = [" ".join(line.split()[1:3]) for line in done.err.splitlines()]
+    said = [" ".join(line.split()[1:3]) for line in other_lines(done.err.splitlines())]
     assert said == ["The mirror", "Files restored", "Continuing at"], done.err
     machine.replace()
     assert machine(*RUN).out == "" and tree(machine.work) == files  # it had finished
