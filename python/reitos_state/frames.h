@@ -18,7 +18,7 @@
  * count_traced_events()
  *     How many lines, calls and returns all such trace functions have seen, in any frame.
  * raise_asynchronously(exception_class)
- *     Has this thread raise it at the interpreter's next check, as PyThreadState_SetAsyncExc() does.
+ *     Has this thread raise it at the next check, through PyThreadState_SetAsyncExc().
  * call_in_main_thread(function)
  *     From any thread. Returns False if the interpreter's queue is full.
  */
