@@ -17,9 +17,9 @@
                                    [--json] shows what has changed since, --apply accepts that,
                                    and --as-saved leaves it out; --rerun N first runs the later
                                    cell [N] on the savepoint
-    %reitos drill [--json]         above a cell's code: kill the kernel early in its loop, continue,
-                                   compare the repeated steps and pause; alone in a cell, do so
-                                   with the unfinished cell
+    %reitos drill [--json]         above a cell's code: kill the kernel early in its loop,
+                                   continue, compare the repeated steps and pause; alone in a
+                                   cell, do so with the unfinished cell
     %reitos open [VERSION]         load a savepoint and its local variables, without running it
     %reitos restart [--force]      start a new process, as a new package needs, and keep the
                                    variables; --force accepts losing what cannot be saved

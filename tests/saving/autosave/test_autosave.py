@@ -228,7 +228,7 @@ def test_updated_display_is_shown_again(nb):
     nb.run_until_killed("handle = display('', display_id=True)\nfor i in range(5):\n    handle.update(i)\n"
                         "    save_if(i == 1); kill_if(i == 3)")
     continued = nb.run("%reitos continue")
-    assert nb.shown(continued).endswith("\n2") and len(continued.of("update_display_data")) == 2
+    assert nb.shown(continued).splitlines()[1] == "2" and len(continued.of("update_display_data")) == 2
 
 
 def test_status_says_that_a_tracer_prevents_savepoints(nb):

@@ -150,8 +150,12 @@ static void end_save(void *arg)
 
 static void forget_first(struct fixture *f)
 {
-    struct forget_conf c = {
-        .loop = &f->loop, .store = f->s, .lineages = f->ls, .lineage = "L", .version = 1};
+    struct forget_conf c = {.loop = &f->loop,
+                            .data = f->dir,
+                            .store = f->s,
+                            .lineages = f->ls,
+                            .lineage = "L",
+                            .version = 1};
     put_record(f, "lineage/L", "{\"next\":3,\"branches\":{},\"tags\":{}}");
     forget_run(&c, on_forgotten, f);
     while (!forget_idle())
