@@ -40,6 +40,7 @@ class ContinuedOutput:
         self._transcript, self._metadata = transcript, metadata
         self._updates = displays.FirstUpdates()
         self._report: list[str] = []  # the lines about an automatic continuation
+        self._heading: list[str] = []  # the lines about one that JupyterLab has requested
         self._report_id = os.urandom(8).hex()
         self._clears = 0  # when that was shown
         self._stop_filtering = host.filter_displays(self._updates)
@@ -84,7 +85,11 @@ class ContinuedOutput:
             elif IN_PLACE in self._metadata:  # the cell has a new number
                 line = message("continuing-in-place", savepoint=autosave.describe())
             text = losses.join([line, *notes, self._source_note])
-            self._notices.show(text, False, visible_lines=VISIBLE_LINES)
+            if IN_PLACE in self._metadata and self._transcript:
+                self._heading = [text]
+                self._publish_heading("display_data")
+            else:
+                self._notices.show(text, False, visible_lines=VISIBLE_LINES)
             return
         when = time.strftime("at %H:%M", time.localtime(crash["time"]))
         if crash["crashes"] > 1:
@@ -94,6 +99,13 @@ class ContinuedOutput:
         self._clears = self._transcript.count_clears()
         self._publish_report("display_data")
 
+    def _publish_heading(self, kind: str) -> None:
+        assert self._transcript is not None
+        text = self._heading[0] if len(self._heading) == 1 else losses.join(self._heading)
+        content = Notice(text, visible_lines=VISIBLE_LINES).content()
+        content["transient"] = {"display_id": self._report_id}
+        self._transcript.publish(kind, content)
+
     def _publish_report(self, kind: str) -> None:
         assert self._transcript is not None
         content = Notice(losses.join(self._report)).content()
@@ -102,11 +114,14 @@ class ContinuedOutput:
         self._transcript.publish(kind, content)
 
     def show_verification(self, text: str, is_warning: bool) -> None:
-        """Shows the result of the repeated steps. An automatic continuation keeps it with its report."""
+        """Shows the result of the repeated steps. Where possible it joins the first notice, and splits no log."""
         if self._report:
             self._report.insert(1, text)
             self._publish_report("update_display_data")
-        if is_warning or not self._report:
+        elif self._heading and not is_warning:
+            self._heading.append(text)
+            self._publish_heading("update_display_data")
+        if is_warning or not (self._report or self._heading):
             self._notices.show(text, is_warning)
 
     def end(self) -> None:

@@ -65,6 +65,7 @@ async function correctTypo(server, lab, picture) {
   await lab.edit(1, TYPO.replace('lenn', 'len'));
   await press(offer, 'Continue');
   await lab.output(1, /^epoch 1\s+epoch 2\s+epoch 3\s+epoch 4\s+evaluated 4\s*$/).waitFor();
+  await lab.output(1, /Continuing.*(Verified|Not verified)/s).waitFor();
   await offer.waitFor({ state: 'detached' });
   assert.doesNotMatch(await lab.cell(1).innerText(), /NameError|\[2\]|`/);
   await lab.cell(1).and(lab.page.locator(':not(.jp-mod-dirty)')).waitFor();
