@@ -50,6 +50,7 @@ POLL_S = 1
 SLOWDOWN = 3  # times the first attempt's seconds, which the next step may take, and:
 FIRST_STEP_INTERVALS = 5  # for the first step, which may compile the model or replay a loader
 PATIENCE_MIN_S = 20
+LAG_MAX_S = 20  # with as long again as the steps took: how far the repetition may fall behind
 SEARCH_FREE_S = 0.5  # with SEARCH_SHARE of the time so far: what reading the positions of one loop may cost
 SEARCH_SHARE = 0.5
 
@@ -90,6 +91,7 @@ class Verifier:
 
         self._started = 0.0
         self._deadline = 0.0  # monotonic
+        self._origin: float | None = None  # when the savepoint would have been, to judge by the first step
         self._is_busy = False
         self._is_polled = False
         self._is_active = False
@@ -216,6 +218,9 @@ class Verifier:
             old = self._waiting[index]
             del self._waiting[:index + 1]
             self._compare(old, levels)
+            if self._waiting and self._lags(old.seconds):
+                self._is_complete = False
+                self._waiting.clear()
             if self._waiting:
                 self._extend_deadline(old.seconds)
         elif self._losses.has_doubt and observation.await_devices():  # the witness's next step may be far off
@@ -225,6 +230,12 @@ class Verifier:
             self._waiting.clear()
         if not self._waiting and not self._losses.has_doubt:
             self.finish()
+
+    def _lags(self, seconds: float) -> bool:
+        """Returns whether tracing has slowed the loop down too much. `seconds` is the present step's."""
+        if self._origin is None:
+            self._origin = time.monotonic() - seconds
+        return time.monotonic() - self._origin > 2 * seconds + LAG_MAX_S
 
     def _find_step(self, route: Route, levels: list[Level]) -> int | None:
         """Returns the index of the waiting step that this pass repeats, if there is one."""
