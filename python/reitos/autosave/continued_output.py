@@ -114,7 +114,7 @@ class ContinuedOutput:
         self._transcript.publish(kind, content)
 
     def show_verification(self, text: str, is_warning: bool) -> None:
-        """Shows the result of the repeated steps. Where possible it joins the first notice, and splits no log."""
+        """Shows the result of the repeated steps, in the first notice if possible, so that it splits no log."""
         if self._report:
             self._report.insert(1, text)
             self._publish_report("update_display_data")
