@@ -4,7 +4,7 @@
 "STEP/RANK" first. No undo concerns that folder.
 """
 
-import gzip
+import lzma
 import json
 import os
 import random
@@ -156,7 +156,8 @@ def write_in_copy():
 
 
 def open_unsaveable():
-    sys.modules["__main__"].held = gzip.open(".cache/samples.gz", "wt")  # noqa: SIM115 - the loop uses it
+    held = lzma.open(".cache/samples.lzma", "wt", format=lzma.FORMAT_ALONE)  # noqa: SIM115 - the loop uses it
+    sys.modules["__main__"].held = held
 
 
 def lack_memory_for_two():

@@ -23,7 +23,7 @@ from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.daemon.save_queue import Save
-from reitos.state.objects import open_files, temporary_folders
+from reitos.state.objects import compressed_logs, open_files, temporary_folders
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.wording.messages import message, to_record
 
@@ -224,6 +224,7 @@ class Execution:
         """Surrounds each save."""
         self.has_saved, open_files.saved = True, {}
         native_files.is_rewindable = True
+        compressed_logs.prepare_known()
         try:
             with self.work.stopped():
                 yield

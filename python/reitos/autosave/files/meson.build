@@ -6,6 +6,7 @@ autosave_files = files(
   'databases.py',
   'events.py',
   'file_clock.py',
+  'first_states.py',
   'format_1.py',
   'gaps.py',
   'holdings.py',

@@ -270,6 +270,11 @@ class UndoLog:
         unread = (name for name in self.changes.names.values() if name.is_database and not name.left_digest)
         self._unread_databases = list(filter(self._is_small_database, unread))
 
+    def end_runs_by(self, end_ns: int) -> None:
+        """Shortens a run that load() has ended at a horizon which still lies ahead."""
+        self._write(*(Run(run.start_ns, end_ns) for run in self.changes.runs.values()
+                      if run.start_ns < end_ns < (run.end_ns or 0)))
+
     def note_databases(self, digest: Callable[[str], str]) -> None:
         """Reading a database recovers its journal, which a log that has yet to end would take for a write.
         digest: that of databases.py, with one cache for all logs."""

@@ -33,6 +33,7 @@ from reitos.autosave.files import (
     databases,
     events,
     file_clock,
+    first_states,
     import_writers,
     large_files,
     library_rows,
@@ -64,6 +65,7 @@ from reitos.state.common.ignored_paths import is_cached_data, is_followed
 from reitos.state.common.notices import Notices
 from reitos.state.common.timeline import Point
 from reitos.state.frames import NotResumable
+from reitos.state.objects import compressed_logs
 from reitos.state.objects.open_files import Content, Reopened
 from reitos.state.process.moved_folder import after_arrival
 from reitos.wording.messages import message
@@ -102,6 +104,7 @@ class WrittenFiles:
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
         self.console_logs: set[str] = set()  # where a script's standard output and error go
         self.rewinding: Event[[]] = Event()  # every rank has loaded a savepoint, and no file has changed yet
+        self.binding: Event[[list[Reopened]]] = Event()  # the files are back; open descriptors must now follow
         self.rewound: Event[[]] = Event()  # the files are back at a savepoint, as far as they can be
         self.crashed_by_ns: int | None = None  # a time by which the last process had died, if one is known
         self.stopping = False  # the process exits at its next savepoint
@@ -115,6 +118,7 @@ class WrittenFiles:
         self._logs: list[UndoLog] = []
         self._inexact: list[UndoLog] = []  # those of them that belong to inexact savepoints
         self._recent: dict[str, str] = {}  # path -> `_folder` of the cell that wrote it
+        self._first = first_states.FirstStates()
         self._just_changed: set[str] = set()  # an event precedes the call, so they may not be open yet
         self._in_native_call: list[str] = []  # likewise, and a temporary file may replace them at the end
         self._recorded: set[Change] = set()  # opens since the last heartbeat, which all logs have
@@ -235,6 +239,7 @@ class WrittenFiles:
             for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
                 self._folder = os.path.dirname(log)
         with self._exclusive():
+            self._first = first_states.FirstStates()
             self._space.begin(self._folder)
             if os.path.exists(self._folder):
                 self._logs = self._load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
@@ -337,15 +342,20 @@ class WrittenFiles:
         if os.getpid() != self._pid:
             return
         may_write = event in ("open", "os.rename") or event in events.PROGRAM_EVENTS
-        if not (may_write or self._logs or self._later.is_active):
+        is_logged = may_write or self._logs or self._later.is_active
+        if not is_logged and event in ("os.listdir", "os.scandir"):
             return
         with self._lock:
             if self._is_inside:
                 return
             self._is_inside = True
             try:
+                caller = sys._getframe().f_back
                 for change in events.changes_of(event, args):
-                    self._on_change(change, event, args, sys._getframe().f_back, effect)
+                    if not events.is_private_to_library(event, args, caller):
+                        self._first.before(change, caller)
+                    if is_logged:
+                        self._on_change(change, event, args, caller, effect)
                 if may_write:
                     self._check_space()
                     self._set_heartbeat()
@@ -380,6 +390,7 @@ class WrittenFiles:
         if manner is native_writes.Manner.CREATED:
             if self._is_followed(os.path.realpath(path)):
                 with self._exclusive():
+                    self._first.note_created(os.path.realpath(path))
                     self._for_each_log(UndoLog.note_created, os.path.realpath(path))
             self._on_event("open", (path, "a", os.O_WRONLY | os.O_APPEND))
             return []
@@ -565,9 +576,11 @@ class WrittenFiles:
         with self._lock:
             paths = {os.path.realpath(path) for path, folder in self._recent.items()
                      if folder == self._folder and is_followed(path) and os.path.isfile(path)}
+            first = self._first.capture()
         now = time.time_ns()
         written: Written = {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
                             "signatures": {path: without_log.signature(path) for path in paths}}
+        written["first"] = first
         if self._later.gaps:
             written["later"] = self._later.gaps.capture()
         return written
@@ -630,6 +643,17 @@ class WrittenFiles:
         self._note_console_logs(log)
         return log
 
+    def end_runs(self) -> None:
+        """Records that the earlier attempts are over, so that no later write is taken for theirs."""
+        with self._exclusive():
+            self._for_each_log(UndoLog.end_runs_by, file_clock.barrier())
+
+    def make_scratch_folder(self, log: str) -> str:
+        """Returns a folder that is removed with the named undo log, or else with the cell's. Raises OSError."""
+        folder = os.path.join(self.find_log(log) or self._folder, ".scratch")
+        os.makedirs(folder, 0o700, exist_ok=True)
+        return folder
+
     def locate(self, content: Content) -> str:
         """While a savepoint is loaded: where one of its open files is now."""
         if continue_options.KEEP_FILES in continue_options.chosen():
@@ -654,6 +678,8 @@ class WrittenFiles:
             if is_as_saved:
                 written = {**written, "final": True}
             changes = log.changes if log else without_log.changes_since(written, writers)
+            self._first = first_states.FirstStates(
+                first_states.read_saved(written.get("first"), log.changes if log else Changes()))
             if is_as_saved and self.ranks:  # another rank may have saved a shared file a moment later
                 changes = Changes()
             self._later.gaps = Gaps(written.get("later"))
@@ -667,6 +693,8 @@ class WrittenFiles:
                     notices += library_rows.describe(changes, self.data)
                 for file in reopened:
                     reopening.bind(file, self._root)
+                compressed_logs.resume()
+                self.binding.emit(reopened)
                 of_imports = import_writers.follow_undo(reopened)
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error

@@ -11,6 +11,7 @@ state_files = files(
   'classes.py',
   'code_objects.py',
   'column_memory.py',
+  'compressed_logs.py',
   'context_tokens.py',
   'dict_iterators.py',
   'findings.py',

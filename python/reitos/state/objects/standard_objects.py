@@ -27,6 +27,7 @@ from reitos.state.objects import (
     background_work,
     by_attributes,
     code_objects,
+    compressed_logs,
     context_tokens,
     dict_iterators,
     folder_walks,
@@ -193,7 +194,7 @@ def context(save: Handlers, v: Any) -> How:
 def file(save: Handlers, v: Any) -> How:
     if name := outside.stream_name(v):
         return AS_REDUCE, (getattr, (sys, name))
-    if reduced := stream_readers.reduce(v):
+    if reduced := compressed_logs.reduce(v) or stream_readers.reduce(v):
         return AS_REDUCE, reduced
     return make("file", outside.file_parts(v))
 

@@ -4,7 +4,7 @@ Nothing is patched: a reader knows its source and its position. A decompressor h
 decompresses from the start of the source. A file that the reader opened itself is compared as any open file is.
 A source that it was given may have been read from another offset, so the next bytes are compared too.
 
-Writers, and readers of pipes, sockets and URLs, are refused. Images call the functions named `reopen_*`.
+Readers of pipes, sockets and URLs are refused. Images call the functions named `reopen_*`.
 """
 
 from __future__ import annotations

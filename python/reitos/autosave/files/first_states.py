@@ -1,0 +1,134 @@
+"""Remembers what each path that a run changes was like before the run, for a set-up that runs again.
+
+The record is part of every savepoint. A folder that the run has created stands for all files in it, so its size
+does not grow with the number of checkpoints or samples. Beyond ENTRIES_MAX paths, further ones are not noted.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import types
+from collections.abc import Mapping
+
+from reitos import _state
+from reitos.autosave.files import events
+from reitos.autosave.files.events import Change
+from reitos.autosave.files.records import Changes
+from reitos.state.common.ignored_paths import is_followed
+from reitos.state.process.moved_folder import after_arrival
+
+CREATED = "created"
+DOWNLOADED = "downloaded"  # created, but as an input
+UNKNOWN = "unknown"  # it existed, and its contents were not kept
+
+# One of the above, the first contents, or the first size of a file that has only grown.
+State = str | bytes | int
+
+ENTRIES_MAX = 20_000
+COPY_BYTES_MAX, COPIES_BYTES_MAX = 64 << 10, 1 << 20
+DOWNLOADS = re.compile(r"_?(maybe_)?download|urlretrieve")
+
+
+def is_downloading(frame: types.FrameType | None) -> bool:
+    """Returns whether a library's function, or the innermost one of the user's, is named as a download."""
+    while frame is not None:
+        if DOWNLOADS.match(frame.f_code.co_name) and "train" not in frame.f_code.co_name:
+            return True
+        is_ours = str(frame.f_globals.get("__name__")).startswith("reitos.")
+        file = frame.f_code.co_filename
+        if not is_ours and not file.startswith("<frozen") and not events.LIBRARY_CODE.search(file):
+            return False
+        frame = frame.f_back
+    return False
+
+
+def origin_of(path: str, states: Mapping[str, State]) -> str | None:
+    """Returns CREATED or DOWNLOADED if the path or a folder above it is, whichever is nearest."""
+    while path:
+        state = states.get(path)
+        if isinstance(state, str) and state != UNKNOWN:
+            return state
+        path = path.rpartition("/")[0]
+    return None
+
+
+def read_saved(saved: Mapping[str, State] | None, later: Changes) -> dict[str, State]:
+    """Returns a savepoint's record, with the paths that its undo log shows to be created later."""
+    states = {after_arrival(path): state for path, state in (saved or {}).items()}
+    for path, name in sorted(later.names.items()):
+        if name.was is None and path not in states and not origin_of(path, states):
+            states[path] = CREATED
+    return states
+
+
+class FirstStates:
+    """Of one run, over all its attempts. The caller serializes access."""
+
+    def __init__(self, states: dict[str, State] | None = None) -> None:
+        self._states = states or {}
+        self._copied_bytes = sum(len(state) for state in self._states.values() if isinstance(state, bytes))
+        self._pruned_length = len(self._states)
+        self._seen: set[Change] = set()
+
+    def before(self, change: Change, caller: types.FrameType | None) -> None:
+        """Notes the paths of a change that is about to happen. Raises OSError."""
+        if change.kind in (events.PROGRAM, events.LIST) or change in self._seen:
+            return
+        if len(self._seen) >= ENTRIES_MAX:
+            self._seen.clear()
+        self._seen.add(change)
+        if events.precedes_exit(caller):
+            return
+        follows_link = change.kind in (events.WRITE, events.CONNECT)
+        self._note(events.resolved(change.path, follows_link), change, caller)
+        if change.target:
+            self._note(events.resolved(change.target, False), change, caller)
+
+    def note_created(self, path: str) -> None:
+        """Notes a file that native code has just created."""
+        if not origin_of(path, self._states) and len(self._states) < ENTRIES_MAX:
+            self._states.setdefault(path, CREATED)
+
+    def _note(self, path: str, change: Change, caller: types.FrameType | None) -> None:
+        state = self._states.get(path)
+        if isinstance(state, (str, bytes)) or len(self._states) >= ENTRIES_MAX or not is_followed(path):
+            return
+        origin = origin_of(path, self._states)
+        if os.path.lexists(path):
+            if origin is None:
+                self._states[path] = self._describe(path, change, state)
+        elif state is None and change.kind != events.REMOVE:
+            new = DOWNLOADED if is_downloading(caller) else CREATED
+            if new != origin or change.kind == events.NAME:  # a folder's name may be a time stamp
+                self._states[path] = new
+
+    def _describe(self, path: str, change: Change, first_size: int | None) -> State:
+        """Returns the state of a file that existed at the first start."""
+        status = os.lstat(path)
+        if not stat.S_ISREG(status.st_mode) or change.kind == events.CONNECT:
+            return UNKNOWN
+        size = status.st_size if first_size is None else first_size
+        if change.kind == events.NAME or change.keeps >= size > 0:
+            return size
+        if size > min(COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes) or not os.access(path, os.R_OK):
+            return UNKNOWN
+        if not size:
+            return b""
+        self._copied_bytes += size
+        was_muted = _state.mute_effects(True)  # this read does not make the file an input
+        try:
+            with open(path, "rb") as file:
+                return file.read(size)
+        finally:
+            _state.mute_effects(was_muted)
+
+    def capture(self) -> dict[str, State]:
+        """Returns the record for a savepoint. Now and then, it forgets created paths that are gone again."""
+        if len(self._states) > min(2 * self._pruned_length + 100, ENTRIES_MAX - 1):
+            self._states = {path: state for path, state in self._states.items()
+                            if state not in (CREATED, DOWNLOADED) or os.path.lexists(path)}
+            self._pruned_length = len(self._states)
+            self._seen.clear()
+        return dict(self._states)
