@@ -61,6 +61,7 @@ struct dec {
     PyObject *only;        /* borrowed set: no other names are made; may be NULL */
     PyObject *live;        /* borrowed dict of values to refer to instead of copies; may be NULL */
     PyObject *copied;      /* borrowed set that gets the names read for `only`; may be NULL */
+    PyObject *graph;       /* borrowed; may be NULL. It is then `ctx` too; see decode() in module.c */
     PyObject *translate;   /* owned; may be NULL. See decode() in module.c */
     struct buffers *known; /* NULL; else learns of the large buffers */
     int fd;                /* -1: the image is in memory only */
@@ -68,6 +69,7 @@ struct dec {
     int64_t until;         /* when to pause, as sys.mono_us() tells it; 0: never */
     unsigned steps;        /* since the clock was looked at */
     size_t classes;        /* that are being made */
+    bool without_arrays;   /* each array is None */
     bool unbound;          /* something has failed for want of a name */
 };
 

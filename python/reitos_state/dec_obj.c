@@ -274,6 +274,31 @@ static int set_slot(PyObject *obj, PyObject *name, PyObject *v)
     return -1;
 }
 
+/* As accept_object(), for the description of an instance. */
+static int describe_object(struct dec *d, struct dframe *f, PyObject *v)
+{
+    bool has_dict = f->rec.flags & STATE_OBJ_DICT;
+    uint64_t attrs = has_dict ? 2 : 1 + 2 * f->rec.a;
+    int rc = 0;
+    if (f->i == 0) {
+        dec_made(d, f, PyObject_CallMethod(d->graph, "instance", "(O)", v));
+        rc = f->obj ? 0 : -1;
+    } else if (has_dict && f->i == 1) {
+        rc = PyObject_SetAttrString(f->obj, "shared", v);
+    } else if (!f->b) {
+        f->b = v;
+        f->i++;
+        return 0;
+    } else {
+        PyObject *fields = PyObject_GetAttrString(f->obj, f->i < attrs ? "attributes" : "slots");
+        rc = fields ? PyObject_SetItem(fields, f->b, v) : -1;
+        Py_XDECREF(fields);
+        Py_CLEAR(f->b);
+    }
+    take_child(f, v);
+    return rc;
+}
+
 static int accept_object(struct dec *d, struct dframe *f, PyObject *v)
 {
     uint64_t attrs = f->rec.flags & STATE_OBJ_DICT ? 2 : 1 + 2 * f->rec.a;
@@ -316,10 +341,12 @@ static int accept_call(struct dec *d, struct dframe *f, PyObject *v)
         return 0;
     }
     PyObject *obj = NULL;
-    if (PyTuple_CheckExact(v))
-        obj = translated(d, PyObject_CallObject(f->a, v));
-    else
+    if (!PyTuple_CheckExact(v))
         PyErr_SetString(PyExc_TypeError, "arguments are no tuple");
+    else if (d->graph)
+        obj = PyObject_CallMethod(d->graph, "call", "OO", f->a, v);
+    else
+        obj = translated(d, PyObject_CallObject(f->a, v));
     d->segs[f->seg].foreign = true;
     Py_CLEAR(f->a);
     dec_made(d, f, obj);
@@ -343,6 +370,8 @@ static int accept_reduce(struct dec *d, struct dframe *f, PyObject *v)
     } else if (f->i < pairs) {
         rc = PyObject_SetItem(f->obj, f->b, v);
         Py_CLEAR(f->b);
+    } else if (has_setter && d->graph) {
+        rc = call_ignored(PyObject_CallMethod(d->graph, "set_state", "OOO", f->obj, f->b, v));
     } else if (has_setter) {
         rc = call_ignored(PyObject_CallFunctionObjArgs(v, f->obj, f->b, NULL));
     } else {
@@ -371,6 +400,16 @@ static int accept_make(struct dec *d, struct dframe *f, PyObject *v)
 static int accept_array(struct dec *d, struct dframe *f, PyObject *v)
 {
     int rc = 0;
+    if (d->without_arrays) {
+        if (f->i == 0)
+            dec_made(d, f, Py_NewRef(Py_None));
+        return take_child(f, v);
+    }
+    if (d->graph && (f->rec.op == SOP_VIEW || f->i == 0)) { /* a base or a dtype must be real */
+        Py_SETREF(v, PyObject_CallMethod(d->graph, "realize", "(O)", v));
+        if (!v)
+            return -1;
+    }
     if (f->rec.op == SOP_VIEW && f->i == 0) {
         f->a = v;
         f->i++;
@@ -530,7 +569,7 @@ int dec_accept(struct dec *d, PyObject *v)
     case SOP_DICT:
         return accept_pair(d, f, v);
     case SOP_OBJECT:
-        return accept_object(d, f, v);
+        return d->graph ? describe_object(d, f, v) : accept_object(d, f, v);
     case SOP_REDUCE:
         return accept_reduce(d, f, v);
     case SOP_MAKE:

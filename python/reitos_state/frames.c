@@ -86,6 +86,39 @@ static PyObject *frame_slot(PyObject *Py_UNUSED(module), PyObject *args)
     return PyTuple_Pack(1, value);
 }
 
+/* Takes over the reference to `value`, which may be NULL. Returns the previous one, or NULL. */
+static PyObject *exchange_slot(PyFrameObject *frame, Py_ssize_t index, PyObject *value)
+{
+    PyObject *old = read_slot(frame, index);
+#if PY_VERSION_HEX >= 0x030e0000
+    /* Other slots may have borrowed the old reference, so it is never released. */
+    frame->f_frame->localsplus[index] =
+        value ? PyStackRef_FromPyObjectSteal(value) : PyStackRef_NULL;
+    (void)old;
+    return NULL;
+#elif PY_VERSION_HEX >= 0x030b0000
+    frame->f_frame->localsplus[index] = value;
+    return old;
+#else
+    frame->f_localsplus[index] = value;
+    return old;
+#endif
+}
+
+static PyObject *set_frame_slot(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    PyFrameObject *frame;
+    Py_ssize_t index;
+    PyObject *value = NULL;
+    if (!PyArg_ParseTuple(args, "O!n|O", &PyFrame_Type, &frame, &index, &value))
+        return NULL;
+    if (index < 0 || index >= count_slots(frame))
+        return PyErr_Format(PyExc_IndexError, "the frame has no slot %zd", index);
+    if (value != read_slot(frame, index) || read_position(frame, index) >= 0)
+        Py_XDECREF(exchange_slot(frame, index, Py_XNewRef(value)));
+    Py_RETURN_NONE;
+}
+
 static PyObject *frame_is_inlined(PyObject *Py_UNUSED(module), PyObject *args)
 {
     PyFrameObject *frame;
@@ -150,7 +183,7 @@ static int on_event(PyObject *watcher, PyFrameObject *frame, int event, PyObject
     if (event == PyTrace_CALL)
         return on_call(watcher, frame);
     PyObject *offsets = PyDict_GetItem(watcher, (PyObject *)frame);
-    if (offsets && event == PyTrace_LINE)
+    if (offsets && (event == PyTrace_LINE || event == PyTrace_OPCODE))
         return notify_at(watcher, "on_offset", frame, offsets, current_offset(frame));
     if (offsets && event == PyTrace_RETURN)
         return on_return(watcher, frame, offsets, argument);
@@ -214,6 +247,7 @@ int frames_register(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"frame_slot", frame_slot, METH_VARARGS, "See frames.h."},
+        {"set_frame_slot", set_frame_slot, METH_VARARGS, "See frames.h."},
         {"frame_is_inlined", frame_is_inlined, METH_VARARGS, "See frames.h."},
         {"trace_frames", trace_frames, METH_VARARGS, "See frames.h."},
         {"count_traced_events", count_traced_events, METH_NOARGS, "See frames.h."},

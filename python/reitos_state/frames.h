@@ -1,18 +1,23 @@
 /* Reads the frames of Python functions, and stops at their lines (docs/internals/frames.md).
- * Nothing here writes to a frame. All functions need the GIL.
+ * Only set_frame_slot() writes to a frame. All functions need the GIL.
  *
  * frame_slot(frame, index)
  *     (value,), or () for an empty slot. The slots are the variables, followed by the value stack.
  *     A running frame does not record the depth of its stack, so the caller must know from the code
  *     that the slot is in use. From Python 3.15, the position of a loop in a sequence is given as
  *     an int. IndexError: the frame has no such slot.
+ * set_frame_slot(frame, index[, value])
+ *     Replaces what a slot holds, or empties it. The frame must be in a call or in a trace event of
+ *     this thread, and the slot must be a variable or in use. The caller keeps a closure cell a
+ *     cell, and a loop's iterator an iterator. From Python 3.14, the old value is never freed.
  * frame_is_inlined(frame)
  *     Whether the interpreter entered it from its caller without calling a C function.
  * trace_frames(watcher)
  *     Sets the trace function of this thread; sys.settrace(None) removes it. `watcher` is a dict
  *     from frames to sets of bytecode offsets, with 3 methods. on_offset(frame) is called when a
- *     line starts at one of the offsets. on_call(frame) is called when top-level code starts, or a
- *     function that a watched frame calls. A frame that returns is removed from the dict.
+ *     line starts at one of the offsets, or any instruction if the frame has f_trace_opcodes set.
+ *     on_call(frame) is called when top-level code starts, or a function that a watched frame
+ *     calls. A frame that returns is removed from the dict.
  *     If its offsets include -1, on_return(frame) is then called, unless an exception has ended it.
  *     Exceptions propagate to the traced code.
  * count_traced_events()

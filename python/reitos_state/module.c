@@ -477,7 +477,14 @@ static int decode_options(struct dec *d, PyObject *options, PyObject **ret_info)
         option(options, "stay", is_set, &d->stay) < 0 ||
         option(options, "buffers", is_capsule, &known) < 0)
         return -1;
+    d->graph = given(options, "graph");
+    d->without_arrays = given(options, "without_arrays") == Py_True;
     return known && !(d->known = buffers_of(known)) ? -1 : 0;
+}
+
+static PyObject *context_of(const struct dec *d, PyObject *live)
+{
+    return d->graph ? Py_NewRef(d->graph) : make("reitos.state.objects.load", "Context", live);
 }
 
 static PyObject *decode_image(struct state_image *img, int fd, PyObject *globals, PyObject *options)
@@ -496,7 +503,7 @@ static PyObject *decode_image(struct state_image *img, int fd, PyObject *globals
     if (!d.segs)
         PyErr_NoMemory();
     else if (values && (d.nothing = PyTuple_New(0)) &&
-             (d.ctx = make("reitos.state.objects.load", "Context", live ? live : globals)) &&
+             (d.ctx = context_of(&d, live ? live : globals)) &&
              (d.late = PyObject_GetAttrString(d.ctx, "late")))
         report = PyDict_New();
     if (report && (restore_ambient(&d, options) < 0 ||
@@ -665,7 +672,9 @@ static PyMethodDef methods[] = {
      "If 'ambient' returns a function, each text, bytes, array and result of a constructor is\n"
      "replaced by what that returns for it. It must return an array of objects unchanged.\n"
      "'remedy'(report, [(place, name, value)]): whether to try the missing names again.\n"
-     "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h)."},
+     "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h).\n"
+     "'graph': an object whose methods describe instances and calls, so that none is made or run\n"
+     "(autosave/rebuild/graph.py). With 'without_arrays', each array is None."},
     {"host_buffers", state_host_buffers, METH_O, "host_buffers(buffers): see remap.h"},
     {"remap", state_remap, METH_VARARGS,
      "remap(buffers, address, length, fd, offset, file_backed=False): see remap.h"},

@@ -88,7 +88,7 @@ class Boundaries:
                 known = self._watcher.get(level.frame)
                 if known is not None:
                     ready_at = known.ready_at
-                elif call_stack.is_toolkit(level.frame):
+                elif level.is_driven or call_stack.is_toolkit(level.frame):
                     ready_at = library_ready_at
                 if known is None or renews:
                     offsets = [offset for offset, point in level.map.boundaries.items()

@@ -53,6 +53,7 @@ FOR_RANKS = message("waiting-for-ranks")
 FOR_SAVING_RANKS = message("waiting-for-saving-ranks")
 FOR_PROGRAM = message("waiting-for-program")
 FOR_COMMAND = message("waiting-for-command")
+ADVANCING = "next", "send", "__next__"
 COUNTING_ITERATORS = {type(iter(sequence)) for sequence in ([0], (0,), "", "é", range(0))}
 
 
@@ -62,11 +63,12 @@ class Level:
     map: CodeMap
     definition: Definition | None  # None for top-level code
     comprehension: types.FrameType | None = None  # the one that `frame` runs, before Python 3.12
+    is_driven: bool = False  # it cannot be re-entered, but a set-up that runs again calls it as before
 
     def call(self) -> Point | None:
         if self.comprehension is not None:
             return self.map.call_in_comprehension(self.frame.f_lasti, self.comprehension)
-        return self.map.calls.get(self.frame.f_lasti)
+        return self.map.calls.get(self.frame.f_lasti) or self.map.delegations.get(self.frame.f_lasti)
 
     @property
     def point(self) -> Point:
@@ -128,7 +130,22 @@ def find_wait_for_children(innermost: types.FrameType) -> str:
     return next(filter(None, reversed(found)), "")
 
 
-def _require_plain_function(frame: types.FrameType) -> None:
+def _is_driven(caller: Level, frame: types.FrameType) -> bool:
+    """Returns whether the frame is a constructor, or a generator that its caller advances by one item.
+
+    Native code between the two then has no state, unlike in `list(generator)` or `map(train, seeds)`.
+    """
+    if caller.call() is None or caller.comprehension is not None:
+        return False
+    node = caller.path[-1]
+    if not frame.f_code.co_flags & inspect.CO_GENERATOR:
+        return frame.f_code.co_name == "__init__" and isinstance(node, ast.Call) and not any(
+            isinstance(inner, ast.Call) and inner is not node for inner in ast.walk(node))
+    called = getattr(node, "func", None)
+    return isinstance(node, ast.YieldFrom) or getattr(called, "id", getattr(called, "attr", "")) in ADVANCING
+
+
+def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -> None:
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
     package = module.partition(".")[0]
     is_standard = (package in sys.stdlib_module_names and package not in DECORATOR_MODULES
@@ -145,6 +162,8 @@ def _require_plain_function(frame: types.FrameType) -> None:
         raise NotResumable(message("inside-package", package=package))
     if code.co_name == "<genexpr>":
         raise NotResumable(message("inside-generator-expression", line=frame.f_lineno))
+    if may_suspend and code.co_flags & inspect.CO_GENERATOR:
+        return
     if code.co_flags & SUSPENDS and module == IGNITE_ENGINE:
         raise NotResumable(message("inside-ignite-generator"))
     if code.co_flags & SUSPENDS:
@@ -180,11 +199,12 @@ def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[
                 continue  # the magic's own code
             caller = Level(frame, code.map_of(frame.f_code), None)
         else:
-            _require_plain_function(frame)
+            is_driven = code.passes_any_call and _is_driven(caller, frame)
+            _require_plain_function(frame, may_suspend=is_driven)
             definition, code_map = frame_reader.source_of(frame.f_code)
-            if not is_calling or not caller.stack().calls_directly(frame):
+            if not is_driven and (not is_calling or not caller.stack().calls_directly(frame)):
                 raise NotResumable(message("called-by-native-code", function=frame.f_code.co_name))
-            caller = Level(frame, code_map, definition)
+            caller = Level(frame, code_map, definition, is_driven=is_driven)
         yield caller
 
 
@@ -208,7 +228,7 @@ def is_in_loop(innermost: types.FrameType, code: CellCode) -> bool:
     with contextlib.suppress(NotResumable):  # loops further in are of no use
         for index, frame in enumerate(frames):
             if index > top:
-                _require_plain_function(frame)
+                _require_plain_function(frame, may_suspend=code.passes_any_call)
             elif code.body_of(frame.f_code) is None:
                 continue
             if any(frame.f_lasti in span for span in loop_spans(frame.f_code)):

@@ -46,6 +46,7 @@ class Compiled:
 class CellCode:
     def __init__(self) -> None:
         self.root: Body | None = None  # the cell's own body; the others belong to its magics
+        self.passes_any_call = False  # loops count even if only rebuilding can reach them; see call_stack.py
         self._compiled: dict[int, Compiled] = {}  # by id(); an entry is removed when its code is freed
 
     def add_body(self, body: Body, statements: list[ast.stmt]) -> None:

@@ -372,6 +372,8 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(message("unknown-continue-option", word=min(unknown),
                                    known=", ".join(continue_options.WORDS)))
+    if autosave.gaps:
+        raise NotResumable(message("loops-not-restored", why=autosave.gaps.why))
     attempt = _Attempt(checkout, constants, autosave, cell, command, corrections)
     attempt.check_newer_work()
     with _merging(checkout, attempt.later) as present:
@@ -380,5 +382,6 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         attempt.read_witness()
         attempt.apply(present)
     if cell.execution.gather is not evidence.alone:
-        loader_replay.replay_and_meet(cell)
+        assert isinstance(cell.resumption, Resumption)
+        loader_replay.replay_and_meet(cell, cell.resumption.position)
     return attempt.begin(output)

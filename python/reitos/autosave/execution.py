@@ -29,6 +29,7 @@ from reitos.wording.messages import message, to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.going_back import GoingBack
+    from reitos.autosave.rebuild.ways import Gaps
     from reitos.autosave.witness.verification import Verification
 
 
@@ -144,6 +145,7 @@ class Execution:
         self.obstacle: str | None = None  # why there is no later one
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
         self.caveat: str | None = None  # why its latest resumable savepoint is inexact; see caveats.py
+        self.gaps: Gaps | None = None  # why that savepoint can only be rebuilt
         self.verdict: Verdict | None = None  # see protection.py
         self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints
         self.verification: Verification | None = None  # of the steps that this attempt has repeated
@@ -419,6 +421,8 @@ class AutosaveRecord(Savepoint):
             details["inexact"] = True
         if self.resumable and self._execution.caveat:
             details["caveat"] = to_record(self._execution.caveat)
+        if self.resumable and self._execution.gaps:
+            details["gaps"] = self._execution.gaps.to_record()
         if verdict := self._execution.loaded:
             details["protection"] = verdict.to_record()
         if verification := self._execution.verification:

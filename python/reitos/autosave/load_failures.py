@@ -16,7 +16,7 @@ from reitos.wording.messages import has_code, message, reason_of
 TIMEOUT_CODES = {"rank-absent", "rank-load-timeout", "rank-store-timeout", "launcher-unreachable"}
 OTHER_COMMAND_CODES = {"saved-without-launcher"}
 CAUSE_CODES = {"needed-variable-not-restored", "loops-not-restored", "present-variable-not-restored",
-               "position-differs", "old-position-differs", "process-groups-not-restored"}
+               "position-differs", "old-position-differs", "process-groups-not-restored", "rebuild-failed"}
 
 
 def may_pass(failure: Exception | str) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from reitos.autosave import NotResumable
 from reitos.autosave.needs import Needs
-from reitos.autosave.position import Resumption
+from reitos.autosave.position import Position
 from reitos.autosave.running_cell import RunningCell
 from reitos.state.common.reflection import MRO, class_name
 from reitos.state.objects.findings import Findings
@@ -26,10 +26,9 @@ def _is_replayed(cls: type) -> bool:
     return any(class_name(base) in REPLAYED for base in MRO(cls))
 
 
-def replay_and_meet(cell: RunningCell) -> None:
+def replay_and_meet(cell: RunningCell, position: Position) -> None:
     """Replays the loaders that the rank can still use. Call it once files and settings are in place."""
-    assert isinstance(cell.resumption, Resumption)
-    reached = Needs(cell.resumption.position, cell.namespace, Findings(), []).search()
+    reached = Needs(position, cell.namespace, Findings(), []).search()
     for iterator in reached.instances(_is_replayed):
         try:
             iterator.replay()

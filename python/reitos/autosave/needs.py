@@ -127,8 +127,8 @@ class Needs:
                                           if not is_users(class_name(base)[0])))
         return names.isdisjoint(read) and READS_ANY_ATTRIBUTE.isdisjoint(reached.attributes | reached.variables)
 
-    def _reached_gaps(self) -> Iterator[tuple[str, Gap]]:
-        """Yields each with the variable to blame."""
+    def list_gaps(self) -> Iterator[tuple[str, Gap]]:
+        """Yields each gap that the rest of the cell can reach, with the variable to blame."""
         for variable, gaps in self._found.gaps.items():
             for gap in gaps:
                 labels = self._reached.labels
@@ -158,7 +158,7 @@ class Needs:
             self.blamed = name
             return obstacles.describe_unsaved(name, missing[name], position, levels, found.owners.get(name))
         doubts: list[str] = []
-        for name, gap in self._reached_gaps():
+        for name, gap in self.list_gaps():
             text = obstacles.describe_unsaved(name, gap.why, position, levels, gap.owner)
             if self._is_certain(gap):
                 self.blamed = found.variable_with_placeholder(gap)

@@ -30,11 +30,12 @@ class SavedTopLevel(TypedDict, total=False):
     script: run_magic.SavedScript  # only under %run
 
 
-class ModuleTexts(TypedDict, total=False):
+class OptionalEntries(TypedDict, total=False):
     module_texts: dict[str, bytes]  # for running the set-up again; older savepoints lack it
+    reached: int  # the index of the last frame that cannot be re-entered, if there is one
 
 
-class Position(ModuleTexts):
+class Position(OptionalEntries):
     top_levels: list[SavedTopLevel]  # the cell, and the body of each magic that it is in
     functions: list[SavedFunction]
     needs: list[str]  # the notebook's variables that the rest of the cell may read
@@ -175,6 +176,8 @@ def capture(levels: list[Level], namespace: dict[str, object], callee: object = 
             for name in (level.live_variables() - own) & namespace.keys():
                 reached.names.add(name)
                 reached.value(namespace[name])
+    if driven := [index for index, level in enumerate(levels) if level.is_driven]:
+        position["reached"] = driven[-1]
     _keep_shared(position, [level for level in levels if level.definition], namespace)
     if callee is not None:
         _stacks(position)[-1].append(callee)
@@ -202,10 +205,24 @@ def before_statement(body: Body, statement: ast.stmt, namespace: dict[str, objec
     return position
 
 
-def _enter_modes(stack: list[Any]) -> None:
+def enter_modes(stack: list[Any]) -> None:
+    """Enters the blocks of a saved stack whose state is native."""
     for index, value in enumerate(stack):
         if type(value) in (InferenceMode, EnteredStream):
             stack[index] = value.enter()
+
+
+def link_calls(caller: list[Any], functions: list[SavedFunction],
+               preambles: dict[int, tuple[int, ...]] | None = None) -> None:
+    """Appends to each stack the function that re-enters the next frame. `caller` is the stack above them."""
+    for index, saved in enumerate(functions):
+        original, cells = saved["function"], saved["cells"]
+        definition = definitions.from_text(original.__code__, saved["text"])
+        copy = reentry.copy_of(definition, saved["point"], tuple(cells), (preambles or {}).get(index, ()))
+        function, entry = copy.instantiate(original.__globals__, cells)
+        caller.append(function)
+        entry.variables = saved["variables"]
+        entry.stack = caller = saved["stack"]
 
 
 class Resumption:
@@ -216,15 +233,7 @@ class Resumption:
         frame_reader.require_supported_interpreter()
         self._constants, self._top_levels = constants, list(position["top_levels"])
         self.position = position
-        caller = self._top_levels[-1]["stack"]
-        for index, saved in enumerate(position["functions"]):
-            original, cells = saved["function"], saved["cells"]
-            definition = definitions.from_text(original.__code__, saved["text"])
-            copy = reentry.copy_of(definition, saved["point"], tuple(cells), (preambles or {}).get(index, ()))
-            function, entry = copy.instantiate(original.__globals__, cells)
-            caller.append(function)
-            entry.variables = saved["variables"]
-            entry.stack = caller = saved["stack"]
+        link_calls(self._top_levels[-1]["stack"], position["functions"], preambles)
 
     def is_finished(self) -> bool:
         return not self._top_levels
@@ -240,10 +249,10 @@ class Resumption:
         saved, entry = self._top_levels.pop(0), reentry.Entry()
         if shape_of(body) != saved["shape"]:
             raise NotResumable(message("compiled-differently"))
-        _enter_modes(saved["stack"])
+        enter_modes(saved["stack"])
         if self.is_finished():
             for function in self.position["functions"]:
-                _enter_modes(function["stack"])
+                enter_modes(function["stack"])
             redirection.restore(self.position["output"])
         entry.stack = saved["stack"]
         placeholder = self._constants.placeholder(entry)

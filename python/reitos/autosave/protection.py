@@ -28,6 +28,7 @@ from reitos.autosave.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
 from reitos.resources import gate
 from reitos.state.common import continue_options
+from reitos.state.common.restored import abridged
 from reitos.state.common.timers import timers
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.saver import Saver
@@ -50,6 +51,8 @@ WAIT_CODES = BUSY_CODES - LONG_STEP_CODES | {"waiting-for-ranks", "waiting-for-s
 # These obstacles do not pass. A script has no status bar, so it reports them at once.
 LASTING_CODES = {"value-unsaved", "state-unsaved", "reading-standard-input", "distributed-without-launcher",
                  "distributed-not-recorded"}
+# After these reasons for rebuilding, later attempts are rebuilt too.
+DISTRUST_CODES = {"restoring-fails", "restoring-differs", "restoring-raised"}
 LOAD_FAILURE_CODES = {"needed-variable-not-restored", "loops-not-restored"}
 
 
@@ -92,6 +95,7 @@ class Protection:
         self._stored: Verdict | None = None
         self._topics: set[str] = set()  # that have had their notice
         self._has_warned_of_gap = False
+        self._had_gaps = False  # at the last savepoint
         self._is_closed = False
 
     # ---- events of the main thread ----
@@ -100,11 +104,31 @@ class Protection:
         self._saved_at = time.monotonic()
         caveat = self._execution.caveat
         self._cause = caveat
+        self._review_way()
         self._update()
         if caveat and continue_options.INEXACT not in continue_options.chosen():
             self._warn_once("caveat", message("savepoints-need-consent", why=caveat))
         elif self._has_warned_of_gap and self._cell.host.is_script and is_enabled():
             self._warn_once("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
+
+    def _review_way(self) -> None:
+        """Makes the verdict say that the run would be rebuilt, for as long as its savepoints have gaps."""
+        execution = self._execution
+        gaps, why = execution.gaps, self._cell.rebuilding.reason
+        if gaps:
+            why = message("gaps-named", why=gaps.why, names=abridged(list(gaps.names))) if gaps.names[1:] else gaps.why
+            execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
+            if not self._cell.rebuilding.reason:
+                self._warn_once("gaps", execution.loaded.describe())
+        elif why and code_of(why) in DISTRUST_CODES:
+            execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
+        elif self._had_gaps:
+            execution.loaded = None
+        self._had_gaps = gaps is not None
+
+    def _is_rehearsed(self) -> bool:
+        """Returns False if a rehearsal, which restores, could not change the way that the run would take."""
+        return not self._had_gaps and code_of(self._cell.rebuilding.reason) not in DISTRUST_CODES
 
     def on_attempt(self) -> None:
         """Call it after anything that may have found an obstacle."""
@@ -119,7 +143,9 @@ class Protection:
         """Records that this process has loaded the savepoint, which overrules an earlier failure."""
         execution = self._execution
         self._started = self._saved_at = time.monotonic()
-        if execution.where is not None:
+        if self._cell.rebuilding.reason:
+            self._review_way()
+        elif execution.where is not None:
             execution.loaded = Verdict(CHECKED, "", execution.where, execution.continued_from)
         self._cause = execution.inexact or execution.caveat
         self._update()
@@ -215,7 +241,7 @@ class Protection:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)
-        if self._has_lasted() and is_enabled():
+        if self._has_lasted() and is_enabled() and self._is_rehearsed():
             if outcome := self.rehearsals.poll():
                 self._on_rehearsed(outcome)
         self._update()
@@ -244,6 +270,9 @@ class Protection:
 
     def _on_rehearsed(self, outcome: Verdict) -> None:
         had_failed = self._execution.failure is not None and not self._of_children
+        if outcome.state == FAILED and self._cell.rebuilding.is_possible:
+            why = message("restoring-fails", why=outcome.why)
+            outcome = outcome._replace(state=UNCHECKED, why=why, rebuilds=True)
         self._execution.loaded = outcome
         self._update()
         if not outcome.is_protected:

@@ -18,6 +18,7 @@ A pause (pause.py) and an interrupt (interruption.py) make a savepoint due, and 
 
 When something fails:
 
+- If an object cannot be saved, the cell saves again with gaps, and would continue by rebuilding (rebuild/).
 - If the position cannot be captured, the obstacle is recorded, and the cell takes a snapshot if one is due. The
   site is not tried again before the next snapshot is due.
 - A script saves nothing while the object that has prevented its last savepoint is there (lasting_obstacle.py).
@@ -69,6 +70,7 @@ from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
 from reitos.autosave.preemption import Preemption
 from reitos.autosave.protection import Protection
+from reitos.autosave.rebuild.service import Rebuilding
 from reitos.autosave.schedule import Schedule
 from reitos.autosave.witness.service import Witnessing
 from reitos.patches.patching import is_from_signal_handler
@@ -193,6 +195,7 @@ class RunningCell:
         self._is_closed = False
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
+        self.rebuilding = Rebuilding(self, changes.forget)
         self.protection = Protection(self, queue, saver)
         self.preemption = Preemption(self, queue, saver)
         self.interruption = Interruption(self, self._boundaries, saver)
@@ -237,6 +240,8 @@ class RunningCell:
             self.code.add_body(body, tree.body)
             if resumption.is_finished():
                 self._restart_displays(resumption)
+        elif self.rebuilding.is_setting_up:
+            self.code.add_body(body, tree.body)
         else:  # the savepoint has an older format; see autosave/legacy
             unchanged = [statement for statement in tree.body if statement in body.root.body]
             self.code.add_body(body, unchanged)
@@ -343,7 +348,7 @@ class RunningCell:
 
     def poll(self) -> bool:
         """Returns whether a savepoint is due, and if so starts the search for a boundary. For any thread."""
-        if not self.schedule.resumable_is_due():
+        if self.rebuilding.is_setting_up or not self.schedule.resumable_is_due():
             return False
         watcher.prevent_spinning()
         if self._is_polled:
@@ -422,7 +427,8 @@ class RunningCell:
     def watch(self, library_ready_at: float) -> None:
         """Traces the running loops. Those of libraries count once time.monotonic() is `library_ready_at`."""
         self._search_time = 0.0
-        self._guarded(functools.partial(self._start_tracing, library_ready_at))
+        if not self.rebuilding.is_setting_up:
+            self._guarded(functools.partial(self._start_tracing, library_ready_at))
 
     def _start_tracing(self, library_ready_at: float) -> None:
         self.witness.suspend()
@@ -433,6 +439,8 @@ class RunningCell:
         if self._may_retry_sites():
             avoided.clear()
         obstacle = self._boundaries.watch(library_ready_at, avoided)
+        if self.rebuilding.on_search(obstacle):
+            obstacle = self._boundaries.watch(library_ready_at, avoided)
         if obstacle and self._obstacles.is_empty():
             self._obstacles.reported = self._child_obstacle or obstacle
 
@@ -536,7 +544,7 @@ class RunningCell:
         self.interruption.before_save()
         self.witness.approach(levels)
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
-        is_resumable = self._save(frames, where, functools.partial(self._find_obstacle, frames, levels))
+        is_resumable = self._save_at_loop(frames, levels, where)
         self.pause.after_save(where, is_resumable)
         self._saver.status_changed.emit()  # the status includes the cost of the save
         if self.pause.error is not None:
@@ -550,6 +558,19 @@ class RunningCell:
         if is_resumable:
             self.witness.after_savepoint(levels)
 
+    def _save_at_loop(self, frames: Position, levels: list[Level], where: str) -> bool:
+        """Saves, and does so again with gaps if that helps. Ranks leave that to their next round."""
+        find_obstacle = functools.partial(self._find_obstacle, frames, levels)
+        is_resumable = self._save(frames, where, find_obstacle)
+        if not self.rebuilding.wants_repeat:
+            return is_resumable
+        self.rebuilding.prepare_repeat()
+        if self.ranks:
+            return is_resumable
+        self.execution.note_boundary(levels, self.notices.log)
+        self.durability.approach(outermost_loop(levels), False)
+        return self._save(frames, where, find_obstacle)
+
     def stop_at_boundary(self, error: BaseException, levels: list[Level]) -> None:
         """Ends the cell as a pause does, but without a savepoint. Raises `error`, here or at the next line."""
         self.pause.stop(error)
@@ -562,7 +583,10 @@ class RunningCell:
         from reitos.autosave import caveats
         needs = Needs(frames, self.namespace, found, levels)
         caveat = caveats.find(needs, found)
-        obstacle = needs.find_obstacle(self._missing()) or caveats.as_obstacle(caveat, self.host)
+        obstacle = self.rebuilding.review(needs, self._missing(), site_of(levels), frames)
+        if self.rebuilding.wants_repeat:
+            return obstacle  # it is not held against the site
+        obstacle = obstacle or caveats.as_obstacle(caveat, self.host)
         if obstacle is not None:
             self._obstacles.by_site[site_of(levels)] = obstacle
             self._obstacles.note_in_loop(obstacle, levels)
@@ -670,7 +694,7 @@ class RunningCell:
 
         previous_savepoint = self.execution.last_name
         had_saved = self.execution.has_saved
-        if self._saver.can_autosave(math.inf):
+        if self._saver.can_autosave(math.inf) and not self.rebuilding.is_setting_up:
             self._guarded(save)
             self.execution.has_saved = had_saved
             self.execution.has_provisional = True
@@ -700,7 +724,7 @@ class RunningCell:
 
     def _can_save(self, waiting_max: float) -> bool:
         """Returns whether a save may start. `waiting_max` limits the earlier saves that are not durable yet."""
-        if self.saving or self.pause.error is not None:
+        if self.saving or self.pause.error is not None or self.rebuilding.is_setting_up:
             return False
         if self.schedule.urgent or self.schedule.may_stop_cell():
             waiting_max = math.inf
@@ -733,7 +757,8 @@ class RunningCell:
                 self._choose_variables_to_compare(is_preempted)
                 may_stop = self.schedule.may_stop_cell() or is_preempted
                 loop_goes_on = not may_stop and code_of(where) != "place-before-line"
-                with libraries_held(), run_magic.as_outside_scripts(), findings.collecting() as found:
+                with (libraries_held(), run_magic.as_outside_scripts(), self.rebuilding.encoding(),
+                      findings.collecting() as found):
                     self._rewrites.save(functools.partial(self._saver.save, record), loop_goes_on)
             except BaseException as error:  # a reducer of the notebook may raise anything
                 self._report_failed_save(record, error)

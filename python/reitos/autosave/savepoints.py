@@ -16,6 +16,7 @@ from reitos.autosave.execution import Execution, key_of, left_name, savepoint_na
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.going_back import Ask, GoingBack
 from reitos.autosave.merge import markers
+from reitos.autosave.rebuild.ways import Gaps
 from reitos.autosave.transcript import Transcript
 from reitos.autosave.witness.verification import Verification
 from reitos.resources import resource_requests
@@ -87,6 +88,7 @@ class Autosave:
     caveat: str | None = None  # why it is inexact although it is resumable; see caveats.py
     first_unsaved: int | None = None  # the first earlier cell that `parent` may lack
     verification: Verification | None = None  # of the attempt that has taken it
+    gaps: Gaps | None = None  # why it can only be rebuilt
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -114,6 +116,7 @@ class Autosave:
                    inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
                    is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
                    caveat=from_record(caveat) if caveat else None,
+                   gaps=Gaps.from_record(shown["autosave"].get("gaps")),
                    first_unsaved=shown["autosave"].get("first_unsaved"),
                    verification=Verification.from_record(shown["autosave"].get("verification")),
                    recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))

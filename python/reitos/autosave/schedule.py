@@ -161,6 +161,10 @@ class Schedule:
         """The last save was in the wrong place. Once per resumable save, the next borrows from the budget."""
         self._has_retry, self._has_retried = not self._has_retried, True
 
+    def restart_interval(self) -> None:
+        """Counts the next interval from now."""
+        self._last_resumable = self._last_save = self._clock()
+
     def expire(self) -> None:
         """Ends the current interval and lifts the cell's budget, so that `reitos doctor` need not wait."""
         self._started = self._last_resumable = -math.inf

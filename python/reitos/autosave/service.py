@@ -338,7 +338,9 @@ class Autosaver:
     def request_final_save(self, exit_process: Callable[[], None]) -> RunningCell | None:
         """From any thread. Returns the running cell if it may reach a savepoint."""
         cell, hooks = _active, _step_hooks()
-        if cell is None or not (hooks is not None or cell.is_in_loop() or cell.waits_for_runs):
+        if cell is None or cell.rebuilding.is_setting_up:
+            return None
+        if not (hooks is not None or cell.is_in_loop() or cell.waits_for_runs):
             return None
         cell.request_final_save(exit_process)
         if not hooks:  # as in _on_timer()
@@ -592,6 +594,11 @@ class Autosaver:
         load = functools.partial(continuation.load, self._checkout, self._output, self._constants, autosave,
                                  cell, self._command, corrections)
         try:
+            if why := self._command.rebuilds_because:
+                from reitos.autosave.rebuild.attempt import Attempt
+                Attempt(self._checkout, self._output, self._constants, autosave, cell, self._command).begin(why)
+                self.failure = None
+                return
             try:
                 work = load()
             except LoadAgain as again:

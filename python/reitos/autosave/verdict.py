@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from reitos.state.common.continue_options import REBUILD
 from reitos.wording.messages import from_record, has_code, message, to_record
 
 FORMAT = 1
@@ -41,6 +42,7 @@ class Verdict(NamedTuple):
     why: str = ""  # completes "because"
     where: str = ""
     version: int = 0
+    rebuilds: bool = False  # the run would continue by rebuilding; the state is then UNCHECKED
 
     @property
     def is_protected(self) -> bool:
@@ -49,13 +51,16 @@ class Verdict(NamedTuple):
     def describe(self) -> str:
         if self.state == CHECKED:
             return message("protection-checked", where=self.where)
+        if self.rebuilds:
+            return message("protection-by-rebuilding", why=self.why)
         if self.state == UNCHECKED:
             return message("protection-unchecked", why=self.why)
         return message("protection-lacking", why=self.why, advice=advise(self.why))
 
     def to_record(self) -> dict[str, Any]:
-        return {"format": FORMAT, "state": self.state, "why": to_record(self.why), "where": str(self.where),
-                "version": self.version}
+        record = {"format": FORMAT, "state": self.state, "why": to_record(self.why), "where": str(self.where),
+                  "version": self.version}
+        return {**record, "way": REBUILD} if self.rebuilds else record
 
     @classmethod
     def from_record(cls, record: Any) -> Verdict | None:
@@ -63,7 +68,8 @@ class Verdict(NamedTuple):
         try:
             if record["format"] != FORMAT or record["state"] not in WORST_FIRST:
                 return None
-            return cls(record["state"], from_record(record["why"]), record["where"], int(record["version"]))
+            return cls(record["state"], from_record(record["why"]), record["where"], int(record["version"]),
+                       record.get("way") == REBUILD)
         except (KeyError, TypeError, ValueError, AttributeError):
             return None
 

@@ -43,6 +43,7 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 
 if TYPE_CHECKING:
+    from reitos.autosave.checks.evidence import Gather
     from reitos.carry.service import Carrier
 
 
@@ -234,10 +235,10 @@ class Keeper:
         self.cells.began = time.time(), time.monotonic()
         self.cells.busy = True
 
-    def begin_script(self, source: str, savepoint: Autosave | None) -> None:
+    def begin_script(self, source: str, savepoint: Autosave | None, rebuilds_because: str = "") -> None:
         """Starts the only cell of a script, and loads `savepoint`. A failure sets `continue_error`."""
         if savepoint:
-            self.autosave.arm(savepoint, Command(source=source))
+            self.autosave.arm(savepoint, Command(source=source, rebuilds_because=rebuilds_because))
         self._note_cell_start(source)
         self.autosave.install()
         self.autosave.on_cell_start(CellInfo(source))
@@ -246,7 +247,8 @@ class Keeper:
         """Returns the plan with which begin_script() would continue, in place of that call."""
         self._note_cell_start(source)
         self.autosave.install()
-        return self.autosave.make_preview(savepoint, Command(source=source, dry_run=True))
+        why = savepoint.gaps.why if savepoint.gaps else ""
+        return self.autosave.make_preview(savepoint, Command(source=source, dry_run=True, rebuilds_because=why))
 
     def watch_script(self) -> None:
         """Starts to record the script's effects, and to save on SIGTERM. Call it just before the code runs."""
@@ -256,6 +258,11 @@ class Keeper:
     def end_script(self, is_finished: bool) -> None:
         """Ends the cell that begin_script() has started, if it has started one."""
         self.autosave.end_cell(is_finished)
+
+    @property
+    def gather(self) -> Gather:
+        """What exchanges texts with the other ranks of the job, if there are any."""
+        return self.autosave.savepoints.gather
 
     def share_undo(self, ranks: Any) -> None:
         """Makes this process check and return files together with the other ranks of its job."""

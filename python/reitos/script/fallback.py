@@ -2,8 +2,9 @@
 
 The normal path: Run calls watch() before it loads, and finish() follows before any file changes. A load that
 raises an exception or crashes in between replaces the program with execve(), so nothing of it remains. The
-second program tries the previous savepoint. If that fails too, the third starts from the first line, with the
-files as the last attempt left them. A rank that fails says so in the launcher's store, and the others follow.
+next program tries the other way of continuing (autosave/rebuild/ways.py), and the one after it the previous
+savepoint. The last starts from the first line, with the files as the last attempt left them. A run that has
+loaded, but differs from its witness, is replaced in the same way. A rank that fails says so in the launcher's store, and the others follow.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
@@ -20,7 +21,8 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from dataclasses import asdict, dataclass, field
+import sys
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from reitos.script import Refused, report
@@ -40,16 +42,22 @@ VARIABLE = "REITOS_LOAD_FAILURES"  # Failures, as JSON
 SAVEPOINTS_TRIED = 2  # a run keeps so many
 KILLS_MAX = 3  # in a row, while loading; a single one is more likely a preemption
 POLL_S = 0.2
+RESTORE, REBUILD = "restore", "rebuild"  # as in continue_options.py, which needs the extension
 
 
 @dataclass
 class Failures:
     """What the earlier programs of this process leave to the present one."""
 
-    count: int = 0
+    count: int = 0  # of savepoints that were given up
     why: dict[str, Any] = field(default_factory=dict)  # the first failure's message
     children: list[int] = field(default_factory=list)  # those of Origin
     alarm: str = ""  # the key at which the other ranks of the last program learn of a failure
+    programs: int = 0  # how many there were
+    ways: list[str] = field(default_factory=list)  # those left for the same savepoint
+    last_why: dict[str, Any] = field(default_factory=dict)  # the message of the failure that has left them
+    has_rebuilt: bool = False  # a set-up may be slow, so a command runs it for one savepoint only
+    has_loaded: bool = False  # one of them has loaded the savepoint, and then differed
 
 
 def take_failures() -> Failures:
@@ -75,6 +83,8 @@ class Fallback:
         self._is_watching = False
         self._has_counted = False
         self._kills = 0  # of earlier attempts
+        self._ways: list[str] = []  # for the chosen savepoint: the present one, and those after it
+        self._earlier = Failures()  # `failures`, also after forget()
         keeper.files.rewinding.subscribe(self.finish)
         keeper.files.rewinding.subscribe(file.confirm_kept)
 
@@ -86,6 +96,8 @@ class Fallback:
         self._kills = record.get("unfinished_loads", 0)
         if self.is_allowed and "load_failure" in record:
             self.failures = Failures(SAVEPOINTS_TRIED, record["load_failure"])
+        elif self.is_allowed and "restore_failure" in record and self.origin is None:
+            self.failures = Failures(ways=[REBUILD], last_why=record["restore_failure"])
 
     @property
     def is_exhausted(self) -> bool:
@@ -104,8 +116,41 @@ class Fallback:
 
     def forget(self) -> None:
         """Call it once the script is about to run, so that ranks that it starts do not inherit a failure."""
-        self.failures = Failures()
+        self._earlier, self.failures = self.failures, Failures()
         self._kills = 0
+
+    def _find_distrust(self, found: Autosave) -> str:
+        """Returns why the savepoint should rather be rebuilt than restored, or an empty string."""
+        from reitos.autosave.verdict import FAILED
+        if found.gaps:
+            return found.gaps.why
+        if self.failures.ways:
+            return from_record(self.failures.last_why)
+        if failure := self._file.record.get("restore_failure"):
+            return from_record(failure)
+        verdict = found.find_verdict()
+        if verdict and verdict.state == FAILED:
+            return message("restoring-fails", why=verdict.why)
+        return verdict.why if verdict and verdict.rebuilds else ""
+
+    def choose_way(self, found: Autosave, gather: Gather) -> str:
+        """Returns why to rebuild the savepoint, or an empty string to restore it. All ranks must call it."""
+        from reitos.autosave.rebuild import ways
+        failures = self.failures
+        why = self._find_distrust(found)
+        post = {"why": to_record(why), "gaps": bool(found.gaps), "ways": failures.ways}
+        posts = [json.loads(each) for each in gather("way", [json.dumps(post)])]
+        why = why or next(filter(None, (from_record(each["why"]) for each in posts)), "")
+        self._ways = ways.list_ways(any(each["gaps"] for each in posts), bool(why))
+        if left := next(filter(None, (each["ways"] for each in posts)), None):
+            self._ways = left
+        elif failures.has_rebuilt:
+            self._ways = [way for way in self._ways if way != REBUILD]
+        if self._is_watching and self.origin:
+            self._prepare(message("load-crashed"))
+        if self._ways[:1] != [REBUILD]:
+            return ""
+        return why or message("rebuilding-chosen")
 
     def admits(self, found: Autosave, gather: Gather) -> bool:
         """Returns whether to load this savepoint. If not, it calls start_plainly(). All ranks must call it.
@@ -173,6 +218,9 @@ class Fallback:
         """Replaces the program, or raises Refused. Returns only if the failure is to remain a refusal."""
         if not self._is_watching:
             return
+        if self.origin is None and self._ways == [RESTORE, REBUILD]:
+            self._update(restore_failure=to_record(message("restoring-fails", why=why)))
+            raise Refused(message("next-attempt-rebuilds", why=why))
         if self.origin is None:
             self._update(load_failure=to_record(why))
             raise Refused(message("next-attempt-starts-plainly", why=why))
@@ -180,10 +228,48 @@ class Fallback:
         origins.restart_as_prepared()
 
     def _prepare(self, why: str) -> None:
+        """Prepares the program that follows if the present way fails to load."""
+        failures, left = self.failures, self._ways[1:]
+        self._prepare_restart(replace(
+            failures, count=failures.count + (not left), why=failures.why or to_record(why), ways=left,
+            last_why=to_record(message("restoring-fails", why=why))))
+
+    def _prepare_restart(self, following: Failures) -> None:
         assert self.origin is not None
-        following = Failures(self.failures.count + 1, self.failures.why or to_record(why),
-                             sorted(self.origin.children), self._meeting.alarm if self._meeting else "")
+        following = replace(following, children=sorted(self.origin.children), programs=following.programs + 1,
+                            alarm=self._meeting.alarm if self._meeting else "",
+                            has_rebuilt=following.has_rebuilt or self._ways[:1] == [REBUILD])
         self.origin.prepare_restart({VARIABLE: json.dumps(asdict(following))})
+
+    # ---- after the load ----
+
+    def on_difference(self, text: str, has_gaps: bool) -> None:
+        """Replaces a program whose repeated steps differ, unless nothing better is left. `text` says how.
+
+        A restored run is rebuilt, and returns to restoring if that fails. A run with gaps starts plainly, since
+        the difference may be what they have lost. Ranks only report a difference.
+        """
+        from reitos.state.common import continue_options
+        earlier = self._earlier
+        if not self.is_allowed or self.origin is None or self._meeting or self.origin.find_obstacle():
+            return
+        if has_gaps and continue_options.INEXACT not in continue_options.chosen():
+            why = to_record(message("rebuilt-run-differs", result=text.rstrip(".")))
+            self._prepare_restart(replace(earlier, count=SAVEPOINTS_TRIED, why=why, ways=[]))
+        elif self._ways == [RESTORE, REBUILD] and not earlier.has_loaded:
+            why = to_record(message("restoring-differs", result=text.rstrip(".")))
+            self._prepare_restart(replace(earlier, ways=[REBUILD, RESTORE], last_why=why, has_loaded=True))
+        else:
+            return
+        for stream in sys.stdout, sys.stderr:
+            with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or replaced
+                stream.flush()
+        origins.restart_as_prepared()
+
+    def on_error(self, error: str) -> None:
+        """Makes the next command rebuild, if this attempt was restored. It may lack what has raised `error`."""
+        if self._ways[:1] == [RESTORE]:
+            self._update(restore_failure=to_record(message("restoring-raised", error=error)))
 
     def _poll(self) -> None:
         """For the timer's thread, because the main one may be waiting for the rank that has failed."""

@@ -30,6 +30,7 @@ FOR_SAVING = (
 FOR_CONTINUING = (
     "reitos.autosave.continuation",
     "reitos.autosave.imports.session",
+    "reitos.autosave.rebuild.attempt",
     "reitos.state.idling.idle",  # for stepping aside
 )
 

@@ -67,6 +67,7 @@ from reitos.wording import losses
 from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
+    from reitos.autosave.witness.verification import Verification
     from reitos.script.ranks.rank import RankProcess
     from reitos.script.results.label import Label
     from reitos.script.results.of_script import ScriptResult
@@ -88,6 +89,17 @@ def is_reading_input(text: str) -> bool:
     except io.UnsupportedOperation:  # it has decoded some
         return True
     return bool(READS_BYTES.search(text))
+
+
+def is_out_of_memory(error: BaseException | None) -> bool:
+    """Returns whether the error says nothing about the way in which the run has continued."""
+    return isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError"
+
+
+def _place_of(error: BaseException) -> str:
+    """Returns the innermost line of the traceback."""
+    last = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{os.path.basename(last.filename)}:{last.lineno}"
 
 
 class Run:
@@ -370,15 +382,17 @@ class Run:
         if dry_run.is_requested():
             self._show_plan(found)
         keeper.check_store()
+        rebuilds_because = ""
         if found:
             self.fallback.watch(None)
+            rebuilds_because = self.fallback.choose_way(found, keeper.gather)
             self.fallback.count_load()
         else:
             self.fallback.finish()
             self._file.begin(script)
         with self.status.starting():
             try:
-                keeper.begin_script(script.text, found)
+                keeper.begin_script(script.text, found, rebuilds_because)
             except SystemExit as error:  # of a module, or of an object that is rebuilt
                 self.fallback.fail(message("load-raised", error=text_of(error)))
                 raise
@@ -395,7 +409,7 @@ class Run:
         script = self._script
         is_demanded = self.choice.version or continue_options.KEPT in continue_options.chosen()
         self.fallback.is_allowed = not (is_demanded or self.returns or dry_run.is_requested())
-        if started := launch.find(self.returns, self.fallback.failures.count):
+        if started := launch.find(self.returns, self.fallback.failures.programs):
             self._become_rank(started)
         self.fallback.read_record()
         if started and started.start_over:
@@ -405,9 +419,9 @@ class Run:
         try:
             found = self._choose_savepoint()
             tree = self._load(found)
-        finally:
+        except BaseException:
             self.fallback.finish()
-        self.fallback.forget()
+            raise
         if cell := keeper.running_cell:
             cell.execution.key = self._file.key
             cell.execution.describe_run = lambda: describe_run(self._file)
@@ -421,12 +435,13 @@ class Run:
                 self._time_limit.follow(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
-        if found:
-            self.choice.commit()
-            self._file.confirm_kept()
-            self._file.note_savepoint()
-            self.has_continued = True
-            keeper.notices.show_patch_notices()  # those of the restore's imports
+            cell.witness.differed.subscribe(self._on_difference)
+        self.has_continued = found is not None
+        if cell and cell.rebuilding.is_setting_up:
+            cell.rebuilding.fail = self._abandon_set_up
+            cell.rebuilding.loaded.subscribe(self._on_loaded)
+        else:
+            self._on_loaded()
         if self._has_own_ranks:
             from reitos.script.children import same_script
             same_script.observe_again(self._file.key)
@@ -434,25 +449,70 @@ class Run:
         keeper.watch_script()
         return self._host.compile(tree, script.path, script.flags)
 
+    def _on_loaded(self) -> None:
+        """Ends the start of the run, which has loaded its savepoint if it has one."""
+        self.fallback.finish()
+        self.fallback.forget()
+        if self.has_continued:
+            self.choice.commit()
+            self._file.confirm_kept()
+            self._file.note_savepoint()
+            self._keeper.notices.show_patch_notices()  # those of the restore's imports
+
+    def _abandon_set_up(self, why: str) -> NoReturn:
+        """Takes the next way after a set-up has failed. If there is none, nothing more of the program runs."""
+        failure = self._describe_failure(message("cannot-continue", why=why))
+        try:
+            self.fallback.fail(why)
+        except Refused as refusal:
+            failure = reason_of(refusal)
+        self.fallback.finish()
+        report(failure)
+        self.status.end("failed")
+        self._ending.await_store()
+        os._exit(2)
+
+    def _on_difference(self, result: Verification) -> None:
+        cell = self._keeper.running_cell
+        if cell and not cell.applied_changes and not is_out_of_memory(sys.exc_info()[1]):
+            self.fallback.on_difference(result.text, bool(cell.rebuilding.reason and cell.execution.gaps))
+
     # ---- running ----
+
+    def _require_loaded(self, error: BaseException | None) -> None:
+        """Gives up a set-up that has ended the program before its loop. An interrupt is left to do that."""
+        cell = self._keeper.running_cell
+        if not cell or not cell.rebuilding.is_setting_up or self._keeper.is_forked:
+            return
+        if isinstance(error, KeyboardInterrupt) or self.is_terminating():
+            self.fallback.finish()
+        elif isinstance(error, Exception):
+            cell.rebuilding.give_up(message("rebuild-raised", error=text_of(error), place=_place_of(error)))
+        else:
+            cell.rebuilding.give_up(message("rebuild-exited"))
 
     def execute(self, code: types.CodeType) -> None:
         try:
             self._script.import_package()
             exec(code, self._host.namespace)  # noqa: S102
+            self._require_loaded(None)
             self._has_succeeded = True
         except SystemExit as error:
+            self._require_loaded(error)
             self._has_succeeded = error.code in (None, 0)
             if not self._has_succeeded:
                 self.error = f"SystemExit: {error.code}"
                 self.status.note_error(error)
             raise
         except BaseException as error:
+            self._require_loaded(error)
             if not isinstance(error, KeyboardInterrupt):
                 self.error = traceback.format_exception_only(error)[-1].strip()
                 run_identity.withdraw_offer(self._file)
             if cell := self._keeper.running_cell:
                 cell.witness.on_error(error)
+            if self.error and not self._keeper.is_forked and not is_out_of_memory(error):
+                self.fallback.on_error(self.error)
             self.status.note_error(error)
             self._script.hide_our_frames()
             raise

@@ -126,11 +126,12 @@ class RunFile:
 
     def confirm_kept(self) -> None:
         """Stores the result of try_kept(), if any, or else forgets an earlier failure. Raises OSError."""
-        if self._replacement is None and "load_failure" not in self._record:
+        if self._replacement is None and self._record.keys().isdisjoint(("load_failure", "restore_failure")):
             return
         self._replacement = None
         self._record.pop("replaced_ns", None)
         self._record.pop("load_failure", None)
+        self._record.pop("restore_failure", None)
         self._write()
 
     def note_load(self, **fields: object) -> None:

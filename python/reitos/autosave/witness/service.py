@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.call_stack import Level
 from reitos.autosave.witness import places, steps, storage
 from reitos.autosave.witness.recorder import Recorder
 from reitos.autosave.witness.verification import DIFFERS, PENDING, WORST_FIRST, Verification
+from reitos.state.common.event import Event
 from reitos.state.daemon.witness_store import WitnessStore
 from reitos.state.saving.saver import Saver
 from reitos.wording import messages
@@ -31,6 +33,7 @@ class Witnessing:
         self._saver = saver
         self.store = WitnessStore(saver)
         self.is_thorough = False  # a drill waits for the first steps, so they are recorded whatever they cost
+        self.differed: Event[[Verification]] = Event()  # a subscriber may replace the process
         self._recorder: Recorder | None = None
         self._verifier: Verifier | None = None
         self._output: ContinuedOutput | None = None  # set with the verifier
@@ -92,11 +95,12 @@ class Witnessing:
 
     # ---- comparing ----
 
-    def verify(self, verifier: Verifier, output: ContinuedOutput, is_expected: bool, has_changes: bool) -> None:
-        """Compares the steps that the cell is about to repeat. Verifier.start() describes the last two."""
+    def verify(self, verifier: Verifier, output: ContinuedOutput, is_expected: bool, has_changes: bool,
+               running: Sequence[Level] = ()) -> None:
+        """Compares the steps that the cell is about to repeat. Verifier.start() describes the last three."""
         self._verifier = verifier
         self._output = output
-        verifier.start(is_expected, has_changes)
+        verifier.start(is_expected, has_changes, running)
 
     def on_error(self, error: BaseException) -> None:
         """Call it before close() if an exception has ended the cell."""
@@ -106,6 +110,8 @@ class Witnessing:
     def report(self, result: Verification, is_shown: bool) -> None:
         """Stores a result and shows it. Ranks show a difference at once, and otherwise the worst of all."""
         cell = self._cell
+        if result.state == DIFFERS:
+            self.differed.emit(result)
         cell.execution.verification = result
         self._saver.status_changed.emit()
         if result.state == PENDING:

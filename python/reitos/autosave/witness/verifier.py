@@ -19,7 +19,7 @@ from __future__ import annotations
 import collections
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from reitos import _state
@@ -133,10 +133,11 @@ class Verifier:
 
     # ---- starting and ending ----
 
-    def start(self, is_expected: bool, has_changes: bool) -> None:
+    def start(self, is_expected: bool, has_changes: bool, running: Sequence[Level] = ()) -> None:
         """Call it just before the cell's code runs.
 
         is_expected: the first attempt went on after the savepoint. has_changes: a plan has changed the run.
+        running: the frames that a set-up has entered already.
         """
         self._results = Results(has_changes)
         if not self._waiting:
@@ -147,7 +148,7 @@ class Verifier:
             self._publish(result, is_shown=is_expected)
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
-        if not self._follower.start(routes):
+        if not self._follower.start(routes, running):
             self._publish(self._results.without_comparison())
             return
         self._is_active = self._cell.schedule.is_held = True

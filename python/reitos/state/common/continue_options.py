@@ -22,8 +22,10 @@ UNPROTECTED = "unprotected"  # a set-up runs again although its native code coul
 BACK_AGAIN = "back-again"  # a script goes back although it has done so with the same --from before
 APPLY = "apply"  # the changes of the plan are accepted
 AS_SAVED = "as-saved"  # the run continues without them
+RESTORE = "restore"  # a run is never rebuilt, and takes no savepoints with gaps
+REBUILD = "rebuild"  # a run is never restored
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
-         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED, KEPT)
+         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED, KEPT, RESTORE, REBUILD)
 SHOWN_PLAN = "REITOS_SHOWN_PLAN"  # for a cell's programs: the ID of the only plan that APPLY accepts
 UNKNOWN_VARIABLES = "REITOS_UNKNOWN_VARIABLES"  # names that a dry run takes from the savepoint; see dry_job.py
 

@@ -104,6 +104,7 @@ class CodeMap:
             raise NotResumable(message("code-differs-from-source", function=code.co_name))
         self.calls: dict[int, Point] = {}
         self.yields: dict[int, Point] = {}
+        self.delegations: dict[int, Point] = {}  # where a `yield from` runs its inner generator
         self._comprehensions: dict[int, int] = {}  # node numbers of those that have frames, by offset
         self._for_heads: dict[int, Point] = {}
         for (instruction, _), (label, successor) in zip(real, labelled, strict=True):
@@ -124,6 +125,9 @@ class CodeMap:
         elif instruction.name in CALLS and isinstance(node, comprehensions.Comprehension):
             self._comprehensions.update(dict.fromkeys(range(start, end, 2), number_of(node)))
         elif instruction.name in YIELDS and isinstance(node, (ast.Yield, ast.YieldFrom)):
+            if isinstance(node, ast.YieldFrom):
+                sending = next(item for item in self._instructions if item.end == start)
+                self.delegations.update(dict.fromkeys(range(sending.start, end, 2), point))
             if instruction.name == "YIELD_FROM":
                 start -= 2  # Python 3.10 steps back, to repeat the instruction
             self.yields[start] = point

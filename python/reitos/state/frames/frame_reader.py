@@ -101,6 +101,8 @@ class Stack:
         self._frame, self._next = frame, len(slot_names(frame.f_code))
         self.values: list[Any] = []
         self.iterators: dict[ast.AST, object] = {}  # by loop
+        self.slots: dict[int, int] = {}  # of the `for` loops' iterators and the operands, by index in `values`
+        self.updated: dict[str, int] = {}  # the slot that has a copy of the variable in `total += call()`
         path = body.paths[point[1]]
         for parent, child in zip(path, path[1:], strict=False):
             if isinstance(parent, comprehensions.Comprehension):
@@ -136,6 +138,8 @@ class Stack:
     def _read_iterator(self, node: ast.AST) -> None:
         self._read_slot()
         iterator = read_iterator(self._frame, self._next - 1)
+        if isinstance(node, ast.For):
+            self.slots[len(self.values)] = self._next - 1
         self._next += ITERATOR_SLOTS - 1
         if type(iterator) in (Iteration, Delegate, Refill):
             iterator = iterator.iterator
@@ -177,14 +181,19 @@ class Stack:
                 assert isinstance(operand, ast.Name)
                 if self._read_slot()[0] is not value_of(self._frame, operand.id):
                     raise NotResumable(message("operand-changed", name=operand.id, line=operand.lineno))
+                self.updated[operand.id] = self._next - 1
             else:
                 self.values += self._read_slot()
+                self.slots[len(self.values) - 1] = self._next - 1
 
     def calls_directly(self, callee: types.FrameType) -> bool:
         """Whether the result of `callee` is that of the running call, with no native code left to run."""
         code = callee.f_code
-        if _state.frame_is_inlined(callee) or entry_of(code):
+        entry = entry_of(code)
+        if _state.frame_is_inlined(callee) or (entry and entry.is_called_directly):
             return True
+        if entry and entry.copy:  # its function has got its own code back
+            code = entry.copy.definition.code
         if code.co_name in ("__init__", "__new__", "__del__"):  # the slot may have been released
             return False
         [called] = self._read_slot() or self._read_slot()

@@ -107,6 +107,8 @@ class Entered:
 class Entry:
     """Hands a frame's saved values to its Remainder. It keeps none, because code objects are not collected."""
 
+    is_called_directly = True  # by the frame above, which is re-entered too
+
     def __init__(self, copy: FunctionCopy | None = None) -> None:
         self.copy = copy
         self.variables: dict[str, object] = {}
@@ -159,7 +161,7 @@ class Entry:
 
 
 def entry_of(code: types.CodeType) -> Entry | None:
-    return next((value for value in code.co_consts if type(value) is Entry), None)
+    return next((value for value in code.co_consts if issubclass(type(value), Entry)), None)
 
 
 class FunctionCopy:

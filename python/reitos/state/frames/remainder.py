@@ -26,12 +26,17 @@ ENTRY = "\0reitos entry"  # a constant that is replaced after compilation, so th
 
 
 class Remainder:
-    """repeats_call: the call at the point is made again, as for a magic whose body continues."""
+    """repeats_call: the call at the point is made again, as for a magic whose body continues.
 
-    def __init__(self, body: Body, point: Point, entry: str = ENTRY, repeats_call: bool = False) -> None:
+    within: a statement on the way to the point. The result is then only the rest of that one.
+    """
+
+    def __init__(self, body: Body, point: Point, entry: str = ENTRY, repeats_call: bool = False,
+                 within: ast.stmt | None = None) -> None:
         self._kind, self._entry, self._repeats_call = point[0], entry, repeats_call
-        _, first, *inner = body.paths[point[1]]
-        root = clone(ast.Module(self._rest(body.root.body, [first, *inner]), []))
+        path = body.paths[point[1]]
+        block, start = (body.root.body, 1) if within is None else ([within], path.index(within))
+        root = clone(ast.Module(self._rest(block, path[start:]), []))
         for node in walk_scope(root):  # a declaration must precede every use, so it cannot be repeated
             if isinstance(node, (ast.Global, ast.Nonlocal)):
                 node.__class__ = ast.Pass  # type: ignore[assignment]

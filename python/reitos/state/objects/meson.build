@@ -17,6 +17,7 @@ state_files = files(
   'findings.py',
   'fingerprint.py',
   'folder_walks.py',
+  'gaps.py',
   'generators.py',
   'guarded_reducer.py',
   'held_credentials.py',

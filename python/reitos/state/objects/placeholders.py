@@ -8,7 +8,7 @@ repeats the variable. If the variable's own value would be cut, the variable is 
 Each placeholder is entered in the encoder's option `lost`, which prevents sleep. One beneath a closed object
 counts only for the variables that also reach it otherwise (find_hidden()). A savepoint learns of each through
 findings.py. Its frames get placeholders too, so that the other local variables can be loaded, but the cell then
-cannot continue.
+cannot be restored. Within keeping_gaps(), nothing is cut, and each placeholder is a *gap* (gaps.py).
 For the main thread only.
 """
 
@@ -28,7 +28,7 @@ from reitos.state.common.errors import SaveTooLarge, Unsaveable
 from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, own_modules, solid_base
 from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.common.saved_as import AS_REDUCE, How
-from reitos.state.objects import built_in, by_attributes, findings, pickling_code, reach, substitutes
+from reitos.state.objects import built_in, by_attributes, findings, gaps, pickling_code, reach, substitutes
 from reitos.wording import stored_reasons
 from reitos.wording.stored_reasons import LIBRARY_PREFIX, PART_PREFIX, UNCOPYABLE, stored_reason
 
@@ -52,6 +52,7 @@ Lost = dict[str, dict[str, str]]  # {variable: {path: why}}
 Hidden = dict[int, tuple[object, str, str]]  # by id(): (what was replaced, its variable, why)
 
 _hidden: Hidden | None = None
+_keeps_gaps = False
 
 
 class Vital(str):
@@ -67,6 +68,17 @@ def collecting() -> Iterator[Hidden]:
         yield _hidden
     finally:
         _hidden = outer
+
+
+@contextlib.contextmanager
+def keeping_gaps() -> Iterator[None]:
+    """Makes saves record each unsaveable object as a gap, and go on behind it."""
+    global _keeps_gaps
+    outer, _keeps_gaps = _keeps_gaps, True
+    try:
+        yield
+    finally:
+        _keeps_gaps = outer
 
 
 def _is_barrier(v: object) -> bool:
@@ -152,7 +164,7 @@ class Planner:
         return trail[-1] if cut is None else cut
 
     def _may_replace(self, v: object, error: BaseException, why: str, name: str) -> bool:
-        if not name.isidentifier() or is_a(error, (SaveTooLarge, RecursionError)):
+        if not (name.isidentifier() or _keeps_gaps) or is_a(error, (SaveTooLarge, RecursionError)):
             return False
         is_tensor = any(class_name(t)[0] in ("torch", "torch.storage") and class_name(t)[1].endswith(
             ("Tensor", "Storage")) for t in MRO(type(v)))
@@ -178,6 +190,8 @@ class Planner:
             return AS_REDUCE, (substitutes.Lost, (path, why))
         if lost is None or type(name) is not str or name.startswith(COMPLETE_OR_MISSING):
             return None
+        if _keeps_gaps:
+            return self._leave_gap(error, owners, trail, name, path, why, lost)
         if not is_resource or not any(map(substitutes.outlives_resource, owners)):
             cut = self._find_cut(owners, trail)
             if cut is trail[0] or is_a(cut, type) or not self._may_replace(v, error, why, name):
@@ -206,6 +220,19 @@ class Planner:
         if is_in_frames:  # a load names it only if what was asked for can reach it
             return AS_REDUCE, (substitutes.Lost, (substitutes.IN_FRAMES, str.__str__(why)))
         return AS_REDUCE, (substitutes.restore_lost, (path, str.__str__(why)))
+
+    def _leave_gap(self, error: BaseException, owners: Sequence[object], trail: Sequence[object], name: str,
+                   path: str, why: str, lost: Lost) -> How | None:
+        """As replace(). No reducer is tried in place of an object's attributes, because it may drop state."""
+        v = trail[-1]
+        if not self._may_replace(v, error, why, name):
+            return None
+        self._count += 1
+        if shown(name) and len(paths := lost.setdefault(name, {})) < PATHS_MAX:
+            paths[path] = why
+        holder = owners[-1] if owners else None
+        findings.report_gap(name, findings.Gap(trail, f"{path}: {why}", True, holder))
+        return gaps.describe(v, path, why)
 
 
 def _hide(v: object, name: str, why: str) -> None:

@@ -50,6 +50,7 @@ from reitos.state.objects import (
     call_arguments,
     classes,
     findings,
+    gaps,
     held_credentials,
     lossy_reducers,
     mypyc_objects,
@@ -303,7 +304,7 @@ class Handlers:
         if any(id(x) in self.calls for x in trail):  # retry() drops the cached results instead
             lost = None
         how = self.placeholders.replace(error, owners, trail, name, path, why, lost, is_resource)
-        return how and (object(), how)
+        return how and (v if gaps.is_described_by(how) else object(), how)
 
     @staticmethod
     def is_resource(v):

@@ -169,6 +169,12 @@ def expect(calls: list[list[Any]], open_store: Callable[[], Any]) -> None:
     _open_store = open_store
 
 
+def leave_to_program() -> None:
+    """The program is about to make its groups itself, because its set-up runs again."""
+    if _expected:
+        _expected[:] = [call for call in _expected if call[0] == SET_TIMEOUT]
+
+
 def is_continuing() -> bool:
     return _expected is not None
 

@@ -140,6 +140,8 @@ def new_model(cls: type) -> Any:
 
 def fill_model(model: Any, state: tuple[Any, ...]) -> None:
     attributes, key, parameters, sparse, layout = state
+    for name in "reducer", "logger":  # of a module that the set-up has made; its buckets are freed first
+        vars(model).pop(name, None)
     vars(model).update(attributes)
     if process_groups.is_continuing():
         _loaded[key] = model, Wiring(key, parameters, sparse, layout)

@@ -1,0 +1,21 @@
+rebuild_files = files(
+  '__init__.py',
+  'arrays.py',
+  'attempt.py',
+  'copies.py',
+  'follower.py',
+  'frames.py',
+  'graph.py',
+  'loading.py',
+  'pairing.py',
+  'pairs.py',
+  'process.py',
+  'protocols.py',
+  'route.py',
+  'service.py',
+  'ways.py',
+)
+foreach f : rebuild_files
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
+endforeach
+install_data(rebuild_files, install_dir: package_dir / 'autosave/rebuild')

@@ -1,0 +1,61 @@
+"""Loads what a savepoint has outside its variables: modules' state, random generators and modes.
+
+The set-up has installed its own handlers, hooks, registrations and options, so these stay. Objects that they share
+with the variables are written all the same.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from reitos.autosave.rebuild.graph import SavedState
+from reitos.autosave.rebuild.loading import Loader
+from reitos.autosave.rebuild.pairing import Pairing
+from reitos.state.common.reflection import ABSENT
+from reitos.state.process import ambient, library_state, modules
+
+# The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
+AMBIENT_PARTS = ("folder", "numpy_options", "torch_options", "decimal", *ambient.STREAMS, "cuda_random",
+                 "cuda_seeds", "xpu_random", "cudnn_dropout")
+REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
+
+
+class ProcessState:
+    """Of one attempt to pair. `shell` is None in a script."""
+
+    def __init__(self, saved: SavedState, namespace: dict[str, Any], shell: Any) -> None:
+        self._saved = {name: value for name, value in saved.variables.items()
+                       if not modules.is_variable(name) and not name.startswith(library_state.DERIVED)}
+        self._ambient = saved.ambient
+        self._shell = shell
+        self._live = modules.collect(namespace, shell)
+        self._changed: dict[str, Any] = {}
+
+    def add_to(self, pairing: Pairing) -> None:
+        for name, saved in self._saved.items():
+            pairing.add(saved, self._live.get(name, ABSENT), name, is_optional=" " in name)
+
+    def _is_assigned(self, name: str) -> bool:
+        if name.startswith(library_state.STATE):
+            return name not in self._live or self._saved[name][2] not in REGISTRATIONS
+        return " " not in name
+
+    def load(self, loader: Loader) -> None:
+        """Writes the paired objects. Call it within Loader.loading()."""
+        for name in filter(self._is_assigned, self._saved):
+            fresh = self._live.get(name, ABSENT)
+            value = loader.slot(self._saved[name], fresh)
+            if value is not fresh:
+                self._changed[name] = value
+        self._ambient = {part: loader.value(self._ambient[part])
+                         for part in AMBIENT_PARTS if part in self._ambient}
+
+    def assign(self) -> list[str]:
+        """Assigns the modules' variables, and the libraries' state. Returns notices."""
+        notes: list[str] = modules.place_all(list(self._changed), self._changed, self._shell)
+        return notes
+
+    def restore_ambient(self) -> list[str]:
+        """Sets the random generators and the modes. Call it last, since a reducer may draw. Returns notices."""
+        notes: list[str] = ambient.restore(self._ambient, parts=AMBIENT_PARTS)
+        return notes

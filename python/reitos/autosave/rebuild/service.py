@@ -1,0 +1,163 @@
+"""Decides whether a running cell's savepoints keep gaps, and holds them back while its set-up runs again.
+
+A savepoint is first encoded for restoring. If that lacks an object, the cell saves again with gaps, and does so
+until the object is gone. Gaps do not help if the object is an iterator, because a fresh one would start over, or
+if a needed variable is missing all the same. The obstacle is then reported, and that boundary is not tried again
+with gaps.
+
+A loop below a running generator or a constructor cannot be re-entered. Its boundaries count once the cell has
+found no other for a while, and such a savepoint can only be rebuilt too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import time
+import types
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from reitos.autosave.rebuild import ways
+from reitos.autosave.rebuild.ways import Gaps
+from reitos.state.common.continue_options import REBUILD
+from reitos.state.common.event import Event
+from reitos.state.common.reflection import class_name, is_a, lookup
+from reitos.state.objects import placeholders
+from reitos.state.process import library_state
+from reitos.wording.losses import code_of
+from reitos.wording.messages import has_code, message
+
+if TYPE_CHECKING:
+    from reitos.autosave.boundaries import Site
+    from reitos.autosave.needs import Needs
+    from reitos.autosave.position import Position
+    from reitos.autosave.running_cell import RunningCell
+
+UNSAVED_CODES = {"value-unsaved"}
+NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
+BLOCKED_MAX_S = 10  # or one interval: how long the cell looks for a loop that can be re-entered
+NAMES_MAX = 20
+
+
+def _has_position(value: Any) -> bool:
+    """Returns whether the object gives items in an order, so that a fresh one would repeat them."""
+    if type(value) is types.GeneratorType:
+        return not value.gi_running  # the set-up makes a running one run again
+    if is_a(value, io.IOBase):
+        return not value.closed and bool(value.readable())
+    return lookup(type(value), "__next__") is not None
+
+
+class Rebuilding:
+    """Of one cell. For the main thread, but any may read the attributes."""
+
+    def __init__(self, cell: RunningCell, forget_image: Callable[[], None]) -> None:
+        self._cell = cell
+        self._forget_image = forget_image  # makes the next save encode all variables
+        self.is_possible = cell.host.is_script and ways.is_allowed(REBUILD)
+        self.keeps_gaps = False
+        self.reason = ""  # why this attempt was rebuilt, if it was
+        self.is_setting_up = False
+        self.loaded: Event[[]] = Event()  # the set-up has ended, and the loop is about to go on
+        self.fail: Callable[[str], NoReturn]  # ends a set-up; the host sets it
+        self.give_up: Callable[[str], NoReturn]  # the same, for a cause that the host has found
+        self._required = ""  # why no savepoint can be restored, whatever it holds
+        self._wants_repeat = False
+        self._hopeless: set[Site] = set()
+        self._blocked_since: float | None = None
+        self._not_reentered = ""  # why the frames cannot be re-entered
+
+    # ---- continuing ----
+
+    def begin_set_up(self, why: str, give_up: Callable[[str], NoReturn]) -> None:
+        self.reason = why
+        self.give_up = give_up
+        self.is_setting_up = self._cell.schedule.is_held = True
+
+    def end_set_up(self, gaps: Gaps | None) -> None:
+        """Lets the cell take savepoints again, in the manner of the one that it has loaded."""
+        cell = self._cell
+        self.is_setting_up = cell.schedule.is_held = False
+        cell.schedule.restart_interval()
+        cell.execution.gaps = gaps
+        self.keeps_gaps |= bool(gaps and gaps.kinds)
+        if gaps and has_code(gaps.why, NOT_REENTERED_CODES):
+            self._not_reentered = gaps.why
+            cell.code.passes_any_call = True
+        self.loaded.emit()
+
+    # ---- saving ----
+
+    def require(self, why: str) -> bool:
+        """Records that the run has state which only its set-up can make. Returns False if that is ruled out."""
+        if self.is_possible:
+            self._required = why
+            self.keeps_gaps = True
+        return self.is_possible
+
+    def on_search(self, obstacle: str | None) -> bool:
+        """Takes why the innermost frames have no boundary, if so. Returns whether to search them after all."""
+        cell, now = self._cell, time.monotonic()
+        has_restorable = cell.execution.where is not None and cell.execution.gaps is None
+        if not self.is_possible or has_restorable or code_of(obstacle) not in NOT_REENTERED_CODES:
+            self._blocked_since = None
+            return False
+        self._blocked_since = self._blocked_since or now
+        patience = 0 if cell.schedule.urgent else min(BLOCKED_MAX_S, cell.schedule.interval)
+        if cell.code.passes_any_call or now - self._blocked_since < patience:
+            return False
+        assert obstacle is not None
+        self._not_reentered = obstacle
+        cell.code.passes_any_call = True
+        return True
+
+    def encoding(self) -> contextlib.AbstractContextManager[None]:
+        """Surrounds the encoding of a savepoint."""
+        return placeholders.keeping_gaps() if self.keeps_gaps else contextlib.nullcontext()
+
+    def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:
+        """Returns why the savepoint that was just encoded cannot be continued in either way, if so."""
+        obstacle = needs.find_obstacle(missing)
+        is_unsaved = has_code(obstacle, UNSAVED_CODES)
+        if is_unsaved and not self.keeps_gaps and self.is_possible and site not in self._hopeless:
+            self.keeps_gaps = self._wants_repeat = True
+            return message("saving-with-gaps")
+        why = self._required or (self._not_reentered if position.get("reached") else "")
+        gaps = Gaps(why) if why else None
+        if is_unsaved and self.keeps_gaps:
+            assert obstacle is not None
+            gaps = self._find_gaps(needs, missing, why or obstacle)
+            if gaps is None:
+                self._hopeless.add(site)
+                self.keeps_gaps = bool(self._required)
+            else:
+                obstacle = needs.find_inexact()
+        elif not self._required:
+            self.keeps_gaps = False
+        if obstacle is None:
+            self._cell.execution.gaps = gaps
+            self._cell.code.passes_any_call &= gaps is not None
+            self._blocked_since = None
+        return obstacle
+
+    def _find_gaps(self, needs: Needs, missing: Mapping[str, str], why: str) -> Gaps | None:
+        """Returns the gaps that the rest of the cell can reach, or None if rebuilding cannot fill them."""
+        if needs.find_missing({name: missing[name] for name in missing if not library_state.is_entry(name)}):
+            return None
+        reached = list(needs.list_gaps())
+        if any(_has_position(gap.trail[-1]) for _, gap in reached):
+            return None
+        classes = [(name, class_name(type(gap.trail[-1]))) for name, gap in reached]
+        names = dict.fromkeys(f"{name} ({kind[1].rpartition('.')[2]})" for name, kind in classes)
+        kinds = {".".join(map(str, kind)) for _, kind in classes}
+        return Gaps(why, tuple(names)[:NAMES_MAX], tuple(sorted(kinds)))
+
+    @property
+    def wants_repeat(self) -> bool:
+        """Whether the last save has found that the next one must keep gaps."""
+        return self._wants_repeat
+
+    def prepare_repeat(self) -> None:
+        self._wants_repeat = False
+        self._forget_image()
