@@ -17,8 +17,20 @@ def block(name):
     finally:
         log.append(("exit", name))
 """
+KEYWORDS = ", ".join(f"option_{i}={i}" for i in range(16))
 # name -> (the least number of boundaries, source)
 PROGRAMS = {
+    "long calls of a module's and an object's function": (4, f"""
+import types
+tools = types.SimpleNamespace(run=lambda **named: work(2, len(named)))
+def main():
+    import argparse
+    for i in range(2):
+        log.append(vars(types.SimpleNamespace(first=work(), {KEYWORDS})))
+        log.append(vars(argparse.Namespace({KEYWORDS})))
+        log.append(tools.run({KEYWORDS}))
+main()
+"""),
     "lambdas": (16, """
 def call(function, *args):
     return function(*args)

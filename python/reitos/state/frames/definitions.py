@@ -10,6 +10,7 @@ import contextlib
 import functools
 import inspect
 import io
+import itertools
 import linecache
 import os
 import re
@@ -19,7 +20,7 @@ import types
 from collections.abc import Iterator, Sequence
 
 from reitos.analysis import parsing
-from reitos.analysis.names import codes
+from reitos.analysis.names import GLOBAL_LOADS, codes, instructions
 from reitos.analysis.own_warnings import ignoring_warnings
 from reitos.state.common import generated_code
 from reitos.state.frames import NotResumable
@@ -30,6 +31,8 @@ from reitos.wording.messages import message
 CACHED = 256  # functions
 INNER_NAME = "<function>"
 LAMBDA = "<lambda>"
+STACK_GUIDELINE = 30  # the compiler's: a call that needs more slots packs its arguments
+VARIABLE_LOADS = {*GLOBAL_LOADS, "LOAD_FAST", "LOAD_FAST_CHECK", "LOAD_DEREF", "LOAD_CLASSDEREF"}
 INDENTED_FUNCTION = re.compile(r"[ \t]+(def\b|@)")
 MANGLED = re.compile(r"_([^\W_]\w*?)(__\w+)")
 
@@ -52,10 +55,10 @@ def behaviour(code: types.CodeType, with_inner: bool = True) -> list[object]:
 
     with_inner: also those of the named functions and classes that it defines.
     """
-    instructions = [item for item in disassemble(code) if item.name not in ("NOP", "PUSH_NULL")]
-    starts = [item.start for item in instructions]
+    items = [item for item in disassemble(code) if item.name not in ("NOP", "PUSH_NULL")]
+    starts = [item.start for item in items]
     found: list[object] = []
-    for item in instructions:
+    for item in items:
         argument = item.argument
         if item.is_jump:
             argument = bisect.bisect_left(starts, argument)
@@ -67,6 +70,27 @@ def behaviour(code: types.CodeType, with_inner: bool = True) -> list[object]:
             argument = repr(argument)
         found.append((item.name.replace("LOAD_METHOD", "LOAD_ATTR").replace("_BORROW", ""), argument))
     return found
+
+
+def _imported_receivers(node: ast.AST, code: types.CodeType) -> list[str]:
+    """Returns each `name` of a long call `name.function(...)` that `code` was compiled to treat as a module.
+
+    From Python 3.11, such a call is no method call if the code around the function imports `name`. Only a
+    method call keeps 16 to 28 keywords on the stack, so the instructions then differ throughout the call.
+    """
+    receivers = set()
+    for call in ast.walk(node):
+        if not isinstance(call, ast.Call) or len(call.args) + 2 * len(call.keywords) <= STACK_GUIDELINE:
+            continue
+        if isinstance(call.func, ast.Attribute) and isinstance(call.func.value, ast.Name):
+            receivers.add(call.func.value.id)
+    if not receivers:
+        return []
+    for inner in codes(code):
+        for (load, name), (following, _) in itertools.pairwise(instructions(inner)):
+            if following == "LOAD_METHOD" and load in VARIABLE_LOADS:
+                receivers.discard(str(name))
+    return sorted(name for name in receivers if not name.startswith("__"))  # the code has those mangled
 
 
 def _requalified(code: types.CodeType, name: str) -> types.CodeType:
@@ -131,12 +155,18 @@ class Definition:
         own = {*code.co_varnames, *code.co_cellvars}
         return [name for name in dict.fromkeys(self.code.co_varnames + self.code.co_cellvars) if name in own]
 
+    @functools.cached_property
+    def _imports(self) -> list[ast.stmt]:
+        """The statements that make the compiler treat long calls as it did in the function's module."""
+        names = _imported_receivers(self.node, self.code)
+        return parsing.parse("".join(f"import {name}\n" for name in names)).body
+
     def compile(self, arguments: ast.arguments, free: Sequence[str], body: list[ast.stmt]) -> types.CodeType:
         inner = replaced(self.node, name=INNER_NAME, args=arguments, body=body, decorator_list=[], returns=None,
                          type_params=[])
         outer = replaced(inner, name="<closure>", args=parameters(free), body=[inner])
         owner = replaced(parsing.parse("class _: pass").body[0], name=self._class_name, body=[outer])
-        module = compile_quietly(ast.Module([located(owner, self.node)], []), self.code)
+        module = compile_quietly(ast.Module([*self._imports, located(owner, self.node)], []), self.code)
         code = next(code for code in codes(module) if code.co_name == INNER_NAME)
         name = self.code.co_name
         code = _requalified(code, getattr(self.code, "co_qualname", name)).replace(co_name=name)
