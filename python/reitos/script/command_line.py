@@ -97,7 +97,7 @@ def _find_program(words: list[str], search: Search | None) -> str:
     if name in RUNNERS and words[1:2] == ["run"]:
         programs = (_find_program(words[index:], search) for index in range(2, len(words)))
         return next(filter(None, programs), "")
-    if name == "torchrun" or name == "accelerate" and words[1:2] == ["launch"]:
+    if name in ("torchrun", "deepspeed") or name == "accelerate" and words[1:2] == ["launch"]:
         return next((os.path.basename(word) for word in words if word.endswith(".py")), name)
     if name.endswith(".py"):
         return name

@@ -8,10 +8,11 @@ import re
 import sys
 from dataclasses import dataclass
 
-# They start the programs that matter, so they pass the hook on.
-RANK_LAUNCHERS = re.compile(r"torchrun|torch\.distributed\.(run|launch)|accelerate(-launch|\.commands\.\w+)?")
-LAUNCHERS = re.compile(rf"{RANK_LAUNCHERS.pattern}|deepspeed(\.launcher\.\w+)?"
-                       r"|uv|poetry|pdm|hatch|pipenv|conda|mamba|dotenv")
+# They start the programs that matter, so they pass the hook on. A launcher with another name becomes a run,
+# and passes it on in elastic_launch() (front_ends/calls.py).
+RANK_LAUNCHERS = re.compile(r"torchrun|torch\.distributed\.(run|launch)|accelerate(-launch|\.commands\.\w+)?"
+                            r"|deepspeed(\.launcher\.\w+)?")
+LAUNCHERS = re.compile(rf"{RANK_LAUNCHERS.pattern}|uv|poetry|pdm|hatch|pipenv|conda|mamba|dotenv")
 # They do no work that is worth a savepoint, or have kernels and workers of their own.
 TOOLS = re.compile(r"(pip[\d.]*|pipx|virtualenv|reitosd?|jupyter(-[\w-]+)?|ipython3?|ipykernel(_launcher)?"
                    r"|papermill|pytest|tensorboard|wandb|mlflow|hf|huggingface-cli|aws|gcloud|gsutil|gdown"

@@ -105,6 +105,17 @@ def main():
 os.mkdir("out")
 notebook_launcher(main, num_processes=3, use_port=str(free_port()))
 '''
+ELASTIC_LAUNCH = '''
+from torch.distributed.launcher import LaunchConfig, elastic_launch
+
+def main():
+    train(int(os.environ["RANK"]), "out", "env://")
+
+os.mkdir("out")
+config = LaunchConfig(1, 1, 3, run_id="own", rdzv_backend="static", rdzv_endpoint=f"127.0.0.1:{free_port()}",
+                      rdzv_configs={"rank": 0}, max_restarts=0, start_method="fork")
+elastic_launch(config, main)()
+'''
 INHERITING = '''
 import os, torch, torch.multiprocessing as mp
 weights, limit, skipped = torch.ones(2), 1e4, {1}
@@ -143,6 +154,14 @@ def test_forked_ranks_continue_and_their_parent_repeats_nothing(job):
     assert [job.count_steps(step) for step in (0, 5, 6)] == [1, 1, 2]
     assert [line.split()[1] for line in done.notices] == ["Continuing", "Continuing", "Files"]
     assert job.json("usage")["savings"]["continued"] == 2  # the parent, and one of the three ranks
+
+
+@pytest.mark.extended
+def test_ranks_that_run_a_function_under_elastic_launch_continue(job):
+    job.write(ELASTIC_LAUNCH)
+    assert job.launch("5 SIGKILL rank").returncode == 1
+    job.assert_plain(job.launch())
+    assert job.count_steps(0) == 1
 
 
 @pytest.mark.extended

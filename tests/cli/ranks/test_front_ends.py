@@ -109,6 +109,19 @@ for step in range(4):
     assert not list(cli.work.glob("*.resume*"))
 
 
+def test_a_program_that_calls_elastic_launch_is_a_launcher(cli):
+    api = cli.work / "torch/distributed/launcher/api.py"  # a mock, which spares the import of PyTorch
+    api.parent.mkdir(parents=True)
+    api.write_text("""import os, subprocess
+def launch_agent(config, entrypoint, args):
+    subprocess.run([entrypoint, *args], env=dict(os.environ, TORCHELASTIC_RUN_ID="none"), check=True)""")
+    write(cli, "from torch.distributed.launcher import api\n"
+               "api.launch_agent(None, sys.executable, ['train.py'])\nprint('REITOS_JOB' in os.environ)")
+    cli(*RUN, rc=1)
+    assert cli(*RUN).out == f"step 2\nstep 3\n{cli.env['PYTHONPATH']} False\nFalse\n"
+    assert not list(cli.work.glob("*.resume*"))
+
+
 def test_other_commands_stay_plain(cli):
     write(cli, """os.system("echo torchrun $REITOS_JOB")
 subprocess.run([sys.executable, "train.py", "--launcher", "srun"])

@@ -209,6 +209,18 @@ def test_fsdp2_continues_and_equals_plain_torchrun(job):
     assert_continued_once(done)
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(1800)
+def test_a_toolkit_that_calls_torchrun_as_a_function_continues(job):
+    (job.work / "toolkit.py").write_text("import glob\nfrom torch.distributed.run import main\n"
+                                         "main()\nprint('left', glob.glob('*.resume*/*.rank*.resume'))")
+    job.write("EPOCHS = 4" + DDP, [[["stop", 1, "step", 5]], [["rank", 0, "step", 5]]])
+    launches = [job.launch(["toolkit.py", *job.torchrun()[2:]]) for _ in range(3)]
+    job.assert_undisturbed(*launches)
+    assert [done.returncode != 0 for done in launches] == [True, True, False]
+    assert launches[-1].out.endswith("left []\n")
+
+
 @pytest.mark.timeout(1800)
 def test_accelerate_continues(job):
     """Only --multi_gpu makes it start several ranks without MPI; they run on the CPU."""

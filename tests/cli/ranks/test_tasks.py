@@ -33,6 +33,15 @@ done
 for pid in "${pids[@]}"; do wait $pid || status=$?; done
 exit ${status:-0}
 '''
+# A mock of DeepSpeed's launcher, with its variables and its argument.
+DEEPSPEED = f'''#!{PYTHON}
+import os, subprocess, sys
+shared = dict(os.environ, WORLD_SIZE="2", LOCAL_SIZE="2", CROSS_RANK="0", CROSS_SIZE="1",
+              MASTER_ADDR="127.0.0.1", MASTER_PORT=str(os.getpid()))
+ranks = [subprocess.Popen([sys.executable, "-u", sys.argv[1], f"--local_rank={{rank}}"],
+                          env=dict(shared, RANK=rank, LOCAL_RANK=rank)) for rank in "01"]
+sys.exit(any([rank.wait() for rank in ranks]))
+'''
 # Independent tasks of different lengths. With .cache/stop, each gets SIGTERM in step 2.
 COUNT = '''
 import os, sys, time
@@ -44,7 +53,7 @@ def stop():
     os.system(f"kill {os.getpid()}")
     list(iter(lambda: time.sleep(0.01) or service._active.schedule.urgent, True))
 
-task = int(sys.argv[1])
+task = int(sys.argv[1][-1])
 for step in range(5 + task):
     with open(f"log{task}", "a") as log:
         print(step, file=log)
@@ -94,8 +103,9 @@ STEP = {"SLURM_STEP_NUM_TASKS": "4", "SLURM_PROCID": "3", "SLURM_LOCALID": "1"}
 @pytest.fixture
 def shell(job):
     """Returns a function that runs a command line to its end."""
-    (job.work / "srun").write_text(SRUN)
-    (job.work / "srun").chmod(0o755)
+    for name, text in ("srun", SRUN), ("deepspeed", DEEPSPEED):
+        (job.work / name).write_text(text)
+        (job.work / name).chmod(0o755)
     (job.work / "count.py").write_text(COUNT)
     (job.work / "task.sh").write_text(f"export SHARD=$SLURM_PROCID\nexec {PYTHON} count.py $SLURM_PROCID")
     job.env.update(PATH=f"{BUILD}:{os.environ['PATH']}", REITOS_STOP_TIMEOUT="600", REITOS_TASKS_TIMEOUT="600")
@@ -131,6 +141,8 @@ def stop_at_step_2(job, shell, command):
     (STEP | {"WORLD_SIZE": "4", "RANK": "3", "PMI_SIZE": "4", "PMI_RANK": "3"}, ("srun", 3, 4, 1)),
     (STEP | {"WORLD_SIZE": "4", "RANK": "3", "TORCHELASTIC_RUN_ID": "none"}, None),
     (STEP | {"WORLD_SIZE": "8", "RANK": "7"}, None),
+    (STEP | {"WORLD_SIZE": "8", "RANK": "7", "LOCAL_RANK": "1", "LOCAL_SIZE": "2", "CROSS_SIZE": "4"},
+     ("deepspeed", 7, 8, 1)),
     (STEP | {"SLURM_PTY_PORT": "1"}, None),
     (STEP | {"SLURM_PROCID": "x"}, None),
     (STEP | {"OMPI_COMM_WORLD_SIZE": "1", "OMPI_COMM_WORLD_RANK": "0"}, None),
@@ -167,8 +179,9 @@ def test_the_store_admits_only_its_own_attempt():
 
 
 @pytest.mark.parametrize("command", [f"./srun {RUN} bash task.sh",
-                                     pytest.param(f"{RUN} ./srun bash task.sh", marks=pytest.mark.extended)],
-                         ids=["inside", "around"])
+                                     pytest.param(f"{RUN} ./srun bash task.sh", marks=pytest.mark.extended),
+                                     f"{RUN} ./deepspeed count.py"],
+                         ids=["inside", "around", "deepspeed"])
 def test_tasks_continue_together(job, shell, command):
     stop_at_step_2(job, shell, command)
     done = shell(command)

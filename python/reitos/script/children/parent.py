@@ -38,6 +38,7 @@ from reitos.state.pytorch import launcher_calls
 from reitos.wording.messages import message
 
 START = "torch.multiprocessing.spawn.start_processes"
+AGENT = "torch.distributed.launcher.api.elastic_launch.__call__"
 ELASTIC = "torch.distributed.elastic.multiprocessing.api"
 LAUNCHERS_FILE = re.compile("/(pytorch-errorfile-|torchelastic_)")  # a rank reports its exception there
 TICK_S, STOP_S = 0.05, 900
@@ -97,8 +98,13 @@ def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Launch | I
         return None
     if _calling is not None:
         return InnerCall(_calling, given) if name == START else None
-    if name == START and _is_below_launcher():  # which has given the notice
+    if name in (START, AGENT) and _is_below_launcher():  # which has given the notice
         return None
+    if name == AGENT:
+        agent = given["self"]
+        if not callable(agent._entrypoint):  # a command, whose ranks are steps (front_ends/)
+            return None
+        given = {"start_method": agent._config.start_method, "num_nodes": agent._config.max_nodes}
     if given.get("num_processes", 2) in (None, 1):  # notebook_launcher() calls the function itself
         return None
     method = given.get("start_method", getattr(given.get("self"), "_start_method", "fork"))

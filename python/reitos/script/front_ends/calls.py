@@ -1,5 +1,7 @@
 """Gives the job's variables to a launcher that the program starts. Other commands run as they were given.
 
+A program is a launcher itself while it is in torchrun's elastic_launch(), and the ranks then get the variables.
+
 The program sees no change in os.environ, or in what it has passed. If a command cannot be examined, it runs
 unchanged, so Python reports bad arguments in its own words.
 """
@@ -13,6 +15,7 @@ import subprocess
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.script import command_line, job
 from reitos.script.front_ends import commands
@@ -23,9 +26,12 @@ if TYPE_CHECKING:
 HOOK = os.path.join(os.path.dirname(os.path.abspath(job.__file__)), "hook")
 # Positions among the arguments of Popen._execute_child(), which only Popen's constructor calls.
 COMMAND, FOLDER, ENVIRONMENT, USES_SHELL = 0, 5, 6, 9
+RANK_VARIABLE = "TORCHELASTIC_RUN_ID"  # torchrun's agent sets it for each rank
 
 LAUNCHES = Patch("subprocess.Popen, os.system, os.execv, os.execve",
                  "In a script: gives savepoints to the ranks of a launcher that it starts, such as torchrun.")
+AGENT = Patch("torch.distributed.launcher.api.launch_agent",
+              "In a script: gives savepoints to the ranks that it starts through elastic_launch().")
 
 
 def _words_of(command: Any) -> list[str]:
@@ -43,6 +49,7 @@ class Calls:
         self._front_end = front_end
         self._settings = {name: value for name, value in os.environ.items() if name.startswith("REITOS_")}
         self._plain_execve = os.execve
+        self._launcher = ""  # the name of this process's Member, while it is torchrun's agent
         self._wrap(subprocess.Popen, "_execute_child", self._popen)
         self._wrap(os, "system", self._system)
         self._wrap(os, "execv", self._exec)  # os.execvp() and the others call these two
@@ -50,8 +57,10 @@ class Calls:
         os.supports_fd.add(os.execve)
         LAUNCHES.observe(subprocess.Popen, "_handle_exitstatus",
                          after=lambda _, process, *args, **named: front_end.on_exit(process.pid))
+        import_hooks.when_imported("torch.distributed.launcher.api",
+                                   lambda api: self._wrap(api, "launch_agent", self._agent, AGENT))
 
-    def _wrap(self, holder: Any, name: str, replacement: Callable[..., Any]) -> None:
+    def _wrap(self, holder: Any, name: str, replacement: Callable[..., Any], patch: Patch = LAUNCHES) -> None:
         plain = getattr(holder, name)
 
         @functools.wraps(plain)
@@ -65,7 +74,7 @@ class Calls:
 
         if holder is os:
             wrapper.__module__ = "os"  # where pickle finds it; the original is in posix
-        LAUNCHES.replace(holder, name, wrapper)
+        patch.replace(holder, name, wrapper)
 
     def _is_launch(self, words: list[str], uses_shell: bool = False, folder: Any = None) -> bool:
         """Returns whether the command is to be part of the job. If so, the front end has prepared for it."""
@@ -90,7 +99,22 @@ class Calls:
         own = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
         return self._settings | own | self._job_variables(own.get("PYTHONPATH", ""), line_sets_path)
 
+    def _agent(self, plain: Callable[..., Any], *args: Any, **named: Any) -> Any:
+        """Ranks that run a function are left to children/parent.py."""
+        entrypoint = args[1] if len(args) > 1 else named.get("entrypoint")
+        if not isinstance(entrypoint, str) or not self._front_end.admit("elastic_launch()"):
+            return plain(*args, **named)
+        with self._front_end.as_launcher() as self._launcher:
+            try:
+                return plain(*args, **named)
+            finally:
+                self._launcher = ""
+
     def _popen(self, plain: Callable[..., None], process: subprocess.Popen[Any], *given: Any) -> None:
+        if self._launcher and RANK_VARIABLE in (given[ENVIRONMENT] or ()):
+            environment = self._environment(given[ENVIRONMENT]) | {job.LAUNCHER_VARIABLE: self._launcher}
+            plain(process, *given[:ENVIRONMENT], environment, *given[ENVIRONMENT + 1:])
+            return
         words = _words_of(given[COMMAND])
         if not self._is_launch(words, given[USES_SHELL], given[FOLDER]):
             plain(process, *given)

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable, call_stack
 from reitos.autosave.files.records import Changes
-from reitos.script import job, report
+from reitos.script import job, job_end, report
 from reitos.script.children import waits
 from reitos.script.front_ends.calls import Calls
 from reitos.script.job import Attempt, Member
@@ -65,7 +65,7 @@ class FrontEnd:
         self._others: set[str] | None = None  # the job's members before the first launch
         self._children: dict[int, Member] = {}  # launchers, or their shells, until they are reaped
         self._piped: set[int] = set()  # those whose output the front end reads
-        self._waiting: set[int] = set()  # threads in os.system()
+        self._waiting: set[int] = set()  # threads in os.system() or elastic_launch()
         self._keys: list[str] = []  # of the launched runs
         self._has_relayed = False
         self._has_warned = False
@@ -193,6 +193,25 @@ class FrontEnd:
         finally:
             self._obey_sigterm()
             self._waiting.discard(threading.get_ident())
+
+    @contextlib.contextmanager
+    def as_launcher(self) -> Iterator[str]:
+        """Surrounds a call that starts ranks and waits for them. Yields the name of their launcher's Member.
+
+        Ranks that have succeeded are finished at once, as at the exit of torchrun.
+        """
+        assert self._step is not None
+        name = self._step.member
+        attempt = Attempt(self.attempt_path)
+        with self.waiting():
+            try:
+                yield name
+            except BaseException:
+                with self._keeper.files.unobserved():
+                    job_end.await_stores(attempt, name)
+                raise
+            with self._keeper.files.unobserved():
+                job_end.finish_ranks(attempt, name)
 
     def before_exec(self) -> None:
         """Ends the run, whose process is about to become the launcher."""

@@ -38,7 +38,7 @@ class Job:
     folder: str = ""  # where the ranks meet, if their parent has started them
     is_repeated: bool = False  # that parent has started them before
     start_over: str = ""  # what to delete so that it does
-    launcher: str = "parent"  # or "torchrun", "srun" or "mpirun"
+    launcher: str = "parent"  # or "torchrun", "srun", "mpirun" or "deepspeed"
     local_rank: int = -1  # among the ranks of its host; by default, all ranks are on one
     task_port: int = 0  # of task_store.py, under srun and mpirun; `port` is then 0
     secret: str = field(default="", repr=False)  # admits a task to that store

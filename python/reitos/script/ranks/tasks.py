@@ -1,7 +1,8 @@
-"""Recognizes a task of `srun`, `mpirun` or `mpiexec` by its environment. roll_call.py makes it a rank.
+"""Recognizes a task of `srun`, `mpirun` or `deepspeed` by its environment. roll_call.py makes it a rank.
 
-The innermost launcher counts: mpirun starts its daemons with srun, and either may start torchrun. The batch
-script itself is no task, although it has SLURM_NTASKS and SLURM_PROCID. Every Python of a job imports this.
+The innermost launcher counts: mpirun starts its daemons with srun, and either may start torchrun or
+deepspeed. The batch script itself is no task, although it has SLURM_NTASKS and SLURM_PROCID. Every Python of a
+job imports this.
 """
 
 from __future__ import annotations
@@ -28,11 +29,13 @@ OPEN_MPI = Variables("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_RANK", "OMPI_COMM_
 MPICH = Variables("PMI_SIZE", "PMI_RANK", "MPI_LOCALRANKID", "MPI_LOCALNRANKS", ())
 SLURM = Variables("SLURM_STEP_NUM_TASKS", "SLURM_PROCID", "SLURM_LOCALID", "SLURM_STEP_TASKS_PER_NODE",
                   ("SLURM_JOB_ID", "SLURM_STEP_ID", "SLURM_RESTART_COUNT"))
+DEEPSPEED = Variables("WORLD_SIZE", "RANK", "LOCAL_RANK", "LOCAL_SIZE", ("MASTER_ADDR", "MASTER_PORT"))
+LAUNCHERS = {OPEN_MPI: "mpirun", MPICH: "mpirun", SLURM: "srun", DEEPSPEED: "deepspeed"}
 
 
 @dataclass(frozen=True)
 class Task:
-    launcher: str  # "srun" or "mpirun"
+    launcher: str  # a value of LAUNCHERS
     rank: int
     size: int
     local_rank: int
@@ -48,7 +51,9 @@ def _read_number(name: str) -> int:
 
 def find_variables() -> Variables | None:
     """Returns those of the launcher that has started this process as one of several, if any has."""
-    if OPEN_MPI.size in os.environ:
+    if "CROSS_SIZE" in os.environ and DEEPSPEED.local_size in os.environ:
+        variables = DEEPSPEED
+    elif OPEN_MPI.size in os.environ:
         variables = OPEN_MPI
     elif MPICH.local_size in os.environ or SLURM.size not in os.environ:  # `srun --mpi=pmi2` sets PMI_SIZE too
         variables = MPICH
@@ -92,5 +97,5 @@ def find() -> Task | None:
     launch = " ".join(os.environ.get(name, "") for name in variables.launch).strip()
     if variables is MPICH:
         launch = _find_mpiexec_address()
-    return Task("srun" if variables is SLURM else "mpirun", rank, size, _read_number(variables.local_rank),
+    return Task(LAUNCHERS[variables], rank, size, _read_number(variables.local_rank),
                 _read_number(variables.local_size) == size, launch)

@@ -53,9 +53,10 @@ SIGNALS = adapter.patch("torch.utils.data._utils.worker._worker_loop, "
                         "Keeps a loader's workers alive after SIGTERM or SIGINT, until the savepoint.")
 adapter.on_import(worker_signals.MODULE)(lambda module: worker_signals.install(SIGNALS, module))
 
-RANKS = adapter.patch("torch.multiprocessing.spawn, start_processes",
+RANKS = adapter.patch("torch.multiprocessing.spawn, start_processes, torch.distributed.launcher.elastic_launch",
                       "Takes a savepoint before and after the ranks run, and makes each a run.")
 adapter.on_import("torch.multiprocessing")(lambda package: launchers.follow_torch(RANKS, package))
+adapter.on_import("torch.distributed.launcher.api")(lambda api: launchers.follow_elastic(RANKS, api))
 
 adapter.trimmed(f"{LOADERS}.DataLoader")(workers.loader_attributes)
 adapter.resource(stored_reason("unsaved-loader-iterator"), f"{LOADERS}._BaseDataLoaderIter")

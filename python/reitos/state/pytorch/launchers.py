@@ -21,6 +21,12 @@ def follow_torch(patch: Patch, package: Any) -> None:
         patch.replace(package, name, wrapper)
 
 
+def follow_elastic(patch: Patch, api: Any) -> None:
+    """Covers ranks that run a function. For those that run a command, see script/front_ends."""
+    launcher = api.elastic_launch
+    patch.replace(launcher, "__call__", launcher_calls.wrap_launcher(patch, launcher.__call__))
+
+
 def follow_lightning(adapter: Adapter, patch: Patch, package: str) -> None:
     """package: one with the Trainer's or Fabric's strategies."""
 
