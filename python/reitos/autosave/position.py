@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import functools
 import sys
 import types
+from collections.abc import Iterable
 from typing import Any, TypedDict
 
 from reitos import _state
+from reitos.analysis.names import GLOBAL_LOADS, instructions, may_read_namespace
 from reitos.autosave import NotResumable, module_texts, redirection, run_magic
 from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.cell_code import shape_of
@@ -151,12 +154,27 @@ def _keep_shared(position: Position, levels: list[Level], namespace: dict[str, o
                 saved.setdefault("aliases", {})[name] = min(others)  # the value itself might not be saveable
 
 
+class Reads(Walk):
+    """Finds the variables without which code would fail. An attribute of the same name is not one of them."""
+
+    def names_used(self, code: types.CodeType) -> Iterable[str]:
+        if may_read_namespace(code):  # as in sys.modules["__main__"].rate
+            return code.co_names
+        return _variables_needed_by(code)
+
+
+@functools.lru_cache(4096)
+def _variables_needed_by(code: types.CodeType) -> frozenset[str]:
+    needing = {*GLOBAL_LOADS, "DELETE_GLOBAL"}
+    return frozenset(str(name) for operation, name in instructions(code) if operation in needing)
+
+
 def capture(levels: list[Level], namespace: dict[str, object], callee: object = None) -> Position:
     """callee: if the last level is in a call, what it calls instead on continuing, without arguments."""
     list(modules.variables())  # finds those that the cell has imported
     position: Position = {"top_levels": [], "functions": [], "needs": [], "modules": modules.sums(),
                           "output": redirection.capture(), "module_texts": module_texts.capture()}
-    reached = Walk(namespace)
+    reached = Reads(namespace)
     for level in levels:
         own: set[str] = set()
         if level.definition:
@@ -194,7 +212,7 @@ def capture(levels: list[Level], namespace: dict[str, object], callee: object = 
 
 def before_statement(body: Body, statement: ast.stmt, namespace: dict[str, object]) -> Position:
     """Of a cell that is about to start one of its top-level statements."""
-    position, reached = capture([], namespace), Walk(namespace)
+    position, reached = capture([], namespace), Reads(namespace)
     assert len(body.paths[number_of(statement)]) == 2
     point = BEFORE, number_of(statement)
     position["top_levels"].append({"shape": shape_of(body), "point": point, "stack": []})

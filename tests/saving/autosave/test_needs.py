@@ -77,6 +77,9 @@ REFUSED = {
     "global_of_a_callback": ("link = socket.socket()\nclass Sender(tracker.Callback):\n"
                              "    def on_step(self): link.fileno()",
                              "fit(tracker.Trainer(Sender()))", r"link could not be saved \(socket\)"),
+    "variable_as_an_attribute": ("import sys\nlink = socket.socket()\n"
+                                 "def read(): sys.modules['__main__'].link.fileno()", LOOP.format("read()"),
+                                 r"link could not be saved \(socket\)"),
     "own_module": ("import own\nown.link = socket.socket()", LOOP.format("own.report()"), "own.link could not"),
     "library_state": ("tracker.init(1)", LOOP.format("tracker.log()"), "library state tracker._session could"),
     "queue": (WORKER, LOOP.format("jobs.put(i)") + "jobs.join()", "Queue that the thread worker serves"),
@@ -94,6 +97,9 @@ UNAFFECTED = {
     "attribute_of_the_constructor": ("reporter = Reporter()", "fit(tracker.Trainer(reporter))"),
     "other_variable": ("link, reporter = socket.socket(), Reporter()", "fit(tracker.Trainer())"),
     "other_function_of_own_module": ("import own\nown.link = socket.socket()", LOOP.format("own.idle()")),
+    "attribute_named_like_a_variable": ("link, settings = socket.socket(), tracker.Callback()\n"
+                                        "settings.link = 1\ndef read(): return settings.link",
+                                        LOOP.format("read()")),
     "other_library": ("tracker.init(1)", LOOP.format("queue.Queue()")),
 }
 

@@ -41,10 +41,14 @@ class Walk:
                 continue
             self.seen.add(id(c))
             self.any = self.any or may_read_namespace(c)
-            for name in c.co_names:
+            for name in self.names_used(c):
                 if name not in self.names and name in self.namespace:
                     self.names.add(name)
                     self.value(self.namespace[name])
+
+    def names_used(self, code):
+        """Returns the names that may be variables. It errs towards more, and includes attributes."""
+        return code.co_names
 
     def value(self, v):
         """What using a value may run."""
