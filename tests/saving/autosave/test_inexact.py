@@ -7,7 +7,7 @@ import pytest
 from daemon import VENV
 from long_cells import LongCellNotebook, start_daemon
 
-LIBRARY = """import io, pickle, socket, zlib
+LIBRARY = """import io, os, pickle, socket, tempfile, zlib
 class World:
     "Its reducer starts over."
     def __init__(self, size):
@@ -37,6 +37,19 @@ class Net:
 class ConnectedNet(Net):
     def __setstate__(self, state):
         self.history, self.link = pickle.loads(state["packed"]), socket.socket()
+class Tracker:
+    def __init__(self):
+        os.makedirs("runs", exist_ok=True)
+        self.folder, self.rows = os.path.join(tempfile.mkdtemp(dir="runs"), "events"), []
+        os.mkdir(self.folder)
+class Coach:
+    "It drops its tracker, and starts another."
+    def __init__(self):
+        self.__setstate__({})
+    def __getstate__(self):
+        return {**vars(self), "tracker": None}
+    def __setstate__(self, state):
+        vars(self).update(state, tracker=Tracker())
 def rows():
     engine = zlib.compressobj()
     while engine:
@@ -73,6 +86,24 @@ def test_needed_object_is_an_obstacle_until_accepted(nb):
     assert nb.value("done") == "[]"
     assert "results may differ" in nb.shown(nb.run("%reitos continue --inexact"))
     assert nb.value("len(done), open('log').read()") == "(6, '012345')"
+
+
+def test_dropped_attribute_is_saved_and_its_substitute_leaves_no_folder(nb):
+    nb.run("coach = simulator.Coach(); rows = coach.tracker.rows")
+    nb.run_until_killed("for i in range(6):\n    coach.tracker.rows.append(i)\n"
+                        "    save_if(i == 2); kill_if(i == 4)")
+    nb.run("%reitos continue")
+    assert nb.value("rows, rows is coach.tracker.rows") == "([0, 1, 2, 3, 4, 5], True)"
+    assert [repr(str(path.relative_to(nb.folder))) for path in nb.folder.glob("runs/*")] == [
+        nb.value("simulator.os.path.relpath(simulator.os.path.dirname(coach.tracker.folder))")]
+
+
+def test_dropped_attribute_with_a_part_that_cannot_be_saved_is_made_again(nb):
+    nb.run("coach = simulator.Coach(); coach.tracker.rows.append(simulator.zlib.compressobj())")
+    nb.run_until_killed("for i in range(6):\n    coach.tracker\n    save_if(i == 2); kill_if(i == 4)")
+    assert "Coach does not pickle its tracker" in nb.run("%reitos continue", "error").text
+    nb.run("%reitos continue --inexact")
+    assert nb.value("i, coach.tracker.rows, simulator.os.path.isdir(coach.tracker.folder)") == "(5, [], True)"
 
 
 def test_status_does_not_promise_to_continue(nb):

@@ -21,7 +21,7 @@ EXACT = {
     "data beside a resource": ("connected = lib.Connected()", "connected.history, connected.rows"),
     "data beside a credential": ("client, lexer = lib.Client('hunter2'), lib.Lexer()",
                                  "client.host, client.retries, lexer.token, lexer.rules"),
-    "data beside a replaced object": ("sampler = lib.Sampler()", "sampler.seen"),
+    "dropped data and objects": ("sampler = lib.Sampler()", "sampler.seen, sampler.generator.random()"),
     "data beside a reset native object": ("compressor = lib.Compressor(3)", "compressor.level"),
     "helpers that a reducer sets": ("dispatcher = lib.make_dispatcher(); dispatcher.generator.random()",
                                     "dispatcher.generator.random(), list(dispatcher.names)"),
@@ -173,7 +173,6 @@ def test_only_the_differences_are_named(resumed):
         "Not restored exactly: connected (Connected does not pickle its socket).",
         "Not restored exactly: dispatcher (Dispatcher does not pickle its poller).",
         "Not restored exactly: mapped (an array is now a copy, not shared with other processes or a file).",
-        "Not restored exactly: sampler (Sampler does not pickle its generator).",
         "Not restored exactly: scratch (a temporary folder had been deleted, and is now empty)."], resumed[2]
 
 

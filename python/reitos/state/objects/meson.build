@@ -14,6 +14,7 @@ state_files = files(
   'compressed_logs.py',
   'context_tokens.py',
   'dict_iterators.py',
+  'dropped_attributes.py',
   'findings.py',
   'fingerprint.py',
   'folder_walks.py',

@@ -110,6 +110,7 @@ class Planner:
         self.additions: dict[int, object] = {}  # by id(): dicts of attributes that are set after a reducer
         self.must_repeat = False
         self._optional: dict[int, tuple[object, object]] = {}  # by id(): the arguments of may_omit()
+        self._whole: set[int] = set()  # id() of those among them that may have no placeholder inside
         self._unsaveable_kinds: set[object] = set()
         self._count = self._repeats = self._cuts_before = 0
 
@@ -121,13 +122,26 @@ class Planner:
         self._repeats += len(self.cuts) > self._cuts_before
         self._count, self._cuts_before, self.must_repeat = 0, len(self.cuts), False
 
-    def may_omit(self, v: object, kind: object) -> bool:
+    def may_omit(self, v: object, kind: object, is_whole: bool = False) -> bool:
         """For a part that a restore can recreate: whether one of its `kind` has failed to save.
 
-        The first such failure repeats the variable.
+        The first such failure repeats the variable. With `is_whole`, a failure within the part counts too.
         """
         self._optional[id(v)] = v, kind
+        if is_whole:
+            self._whole.add(id(v))
         return kind in self._unsaveable_kinds
+
+    def _omit_optional(self, trail: Sequence[object]) -> bool:
+        """Returns whether the variable is to be repeated without an optional part on the trail."""
+        for part in reversed(trail):
+            if id(part) in self._whole or (part is trail[-1] and id(part) in self._optional):
+                kind = self._optional[id(part)][1]
+                if kind not in self._unsaveable_kinds:
+                    self._unsaveable_kinds.add(kind)
+                    self.must_repeat = True
+                    return True
+        return False
 
     def _merely_holds(self, owner: Any) -> bool:
         tp = type(owner)
@@ -175,13 +189,11 @@ class Planner:
     def replace(self, error: BaseException, owners: Sequence[object], trail: Sequence[object], name: str,
                 path: str, why: str, lost: Lost | None, is_resource: bool) -> How | None:
         """What to save for trail[-1], which has raised `error`. None fails this attempt at the variable."""
+        if self._omit_optional(trail):
+            return None
         if any(str(class_name(type(owner))[0]).startswith(SAVING_PACKAGES) for owner in owners):
             return None
         v = trail[-1]
-        if id(v) in self._optional and (kind := self._optional[id(v)][1]) not in self._unsaveable_kinds:
-            self._unsaveable_kinds.add(kind)
-            self.must_repeat = True
-            return None
         if is_cut := id(v) in self.cuts:
             why = f"{class_name(type(v))[1]} {UNCOPYABLE} ({self.cuts[id(v)][1]})"
         if any(map(substitutes.is_closed, owners)) and (is_resource or not is_a(error, Unsaveable)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copyreg
 import dataclasses
+import functools
 import types
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +26,7 @@ from reitos.state.objects import attributes as stored
 from reitos.state.objects import (
     built_in,
     by_attributes,
+    dropped_attributes,
     guarded_reducer,
     native_types,
     parts,
@@ -70,10 +72,14 @@ def attributes_or_reducer(save: Handlers, known: dict[int, tuple[str, str]],
     is_default = function is vars(copyreg)["__newobj__"] and lookup(type(v), "__setstate__") is None
     if is_default and is_whole(state, held):
         return AS_REDUCE, reduced
-    expected = save.variable, type(v).__name__, round_trip.record(v, held, handles, reduced, withheld)
+    select = functools.partial(dropped_attributes.select, save.placeholders, v, held)
+    recorded, kept = round_trip.record(v, held, handles, reduced, withheld, select)
+    expected = save.variable, type(v).__name__, recorded
     assigned = left_out(save, v, state) or {}
     for name in withheld:
         assigned.pop(name, None)
+    if kept:
+        state, setter = (state, setter, kept), set_and_put_back
     state = state, setter, assigned or None, expected
     return AS_REDUCE, (function, args, state, items, pairs, set_and_check)
 
@@ -238,6 +244,14 @@ def set_and_note_omitted(v: Any, state: Any) -> None:
     inner, setter, variable, kind, omitted = state
     set_with_attributes(v, (inner, setter, ()))
     round_trip.note_omitted(v, variable, kind, omitted)
+
+
+def set_and_put_back(v: Any, state: Any) -> None:
+    """Gives a restored object its state, and then the saved attributes that its reducer had dropped."""
+    inner, setter, kept = state
+    with dropped_attributes.putting_back(v, kept):
+        if inner is not None:
+            (setter or set_state)(v, inner)
 
 
 def set_and_check(v: Any, state: Any) -> None:

@@ -12,7 +12,7 @@ import re
 import threading
 import types
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any
 
 from reitos.state.common.names import user_names
@@ -169,8 +169,11 @@ def has_state(value: Any, held: Attributes) -> bool:
 
 
 def record(v: object, held: Attributes, handles: Collection[str], reduced: tuple[Any, ...],
-           withheld: Collection[str]) -> Record:
-    """`held`: the attributes of `v`. Caches and handles are expected to differ. `withheld` are only named."""
+           withheld: Collection[str], select: Callable[[list[str]], Attributes]) -> tuple[Record, Attributes]:
+    """Returns what a restore is to compare, and the dropped attributes that select() has chosen to save.
+
+    `held`: the attributes of `v`. Caches and handles are expected to differ. `withheld` are only named.
+    """
     data, others = {}, {}
     lost = [name for name in withheld if not is_display(held[name])]
     for name, value in held.items():
@@ -190,11 +193,13 @@ def record(v: object, held: Attributes, handles: Collection[str], reduced: tuple
             lost.append(name)
         else:
             others[name] = lookup(type(v), name) is not None
+    kept = select([name for name in lost if name not in withheld])
+    lost = [name for name in lost if name not in kept]
     if findings.are_wanted():
         if pickling_code.read(type(v)).runs_pickler:
             _report_copies(v, held, [*data, *others], reduced)
         _report(v, [name for name in lost if name not in withheld])
-    return data, others, tuple(lost)
+    return (data, others, tuple(lost)), kept
 
 
 def _can_change(value: object, held: Attributes) -> bool:
