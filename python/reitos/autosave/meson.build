@@ -2,6 +2,7 @@ autosave_files = files(
   '__init__.py',
   'before_pause.py',
   'boundaries.py',
+  'call_snapshots.py',
   'call_stack.py',
   'cell_code.py',
   'caveats.py',

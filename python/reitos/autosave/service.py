@@ -44,7 +44,7 @@ from reitos.autosave.savepoints import Autosave, Savepoints, describe_failure
 from reitos.autosave.transcript import Transcript
 from reitos.ipython_api import UsageError
 from reitos.resources import resource_requests
-from reitos.state.common import continue_options
+from reitos.state.common import continue_options, resumable_calls
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible
@@ -86,6 +86,11 @@ def forget_parent_cell() -> None:
     """In a forked process that becomes a run of its own."""
     global _active
     _active = None
+
+
+def _follow_call(call: resumable_calls.Call, frame: types.FrameType) -> Any:
+    from reitos.autosave import call_snapshots  # few programs need it
+    return call_snapshots.follow(_active, call, frame)
 
 
 def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
@@ -155,6 +160,7 @@ class Autosaver:
         self.interval = 0.0  # seconds; 0: no autosaves
         self.write_terms = WriteTerms()
         queue.outcome.subscribe(AutosaveRecord.on_outcome)
+        resumable_calls.follow = _follow_call
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
         recorder = Recorder(self._file_recorder.activity, files.data)

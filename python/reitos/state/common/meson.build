@@ -33,6 +33,7 @@ state_files = files(
   'record.py',
   'reflection.py',
   'restored.py',
+  'resumable_calls.py',
   'saved_as.py',
   'stored_names.py',
   'timeline.py',
