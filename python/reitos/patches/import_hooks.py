@@ -11,9 +11,12 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.patches.patching import Patch
+
+if TYPE_CHECKING:
+    from importlib.abc import Loader
 
 ModuleCallback = Callable[[Any], object]
 Executor = Callable[[Callable[[ModuleType], None], ModuleType], None]  # gets exec_module() and the module
@@ -32,6 +35,7 @@ class Dispatcher:
         self.observers: list[Callable[[str], None]] = []
         self.callbacks: dict[str, list[ModuleCallback]] = {}
         self.fallback_files: Mapping[str, str] = {}
+        self.loaders: dict[str, Loader] = {}
         self.may_have_executor: Callable[[str], bool] = lambda name: False
         self.executor_of: Callable[[ModuleSpec], Executor | None] = lambda spec: None
 
@@ -45,6 +49,8 @@ class Dispatcher:
     ) -> ModuleSpec | None:
         for observer in self.observers:
             observer(name)
+        if name in self.loaders:
+            return ModuleSpec(name, self.loaders[name])
         may_have_executor = self.may_have_executor(name)
         if name not in self.callbacks and name not in self.fallback_files and not may_have_executor:
             return None
@@ -113,6 +119,12 @@ def call_overdue() -> bool:
 def set_fallback_files(files: Mapping[str, str]) -> None:
     """These modules are loaded from the given files if no other finder has them."""
     _dispatcher.fallback_files = files
+    _dispatcher.install()
+
+
+def set_loader(name: str, loader: Loader) -> None:
+    """Has this module imported through `loader`, whatever the other finders have."""
+    _dispatcher.loaders[name] = loader
     _dispatcher.install()
 
 

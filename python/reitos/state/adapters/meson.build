@@ -37,6 +37,7 @@ state_files = files(
   'jaxlib.py',
   'joblib.py',
   'keras.py',
+  'kernels.py',
   'lightgbm.py',
   'lightning.py',
   'llama_index.py',

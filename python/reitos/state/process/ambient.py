@@ -25,6 +25,7 @@ from reitos.state.process import (
     input_history,
     interpreter,
     jax_parts,
+    library_modules,
     modules,
     native_settings,
     repeated_imports,
@@ -216,7 +217,8 @@ def restore_kept(state):
     kept = state
 
 
-EARLY = ("path", "elsewhere", "folder", "import_folders", "import_place", "environment", "backend")
+EARLY = ("path", "elsewhere", "library_modules", "folder", "import_folders", "import_place", "environment",
+         "backend")
 OPTIONS = ("ipython", "figures", "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options",
            "jax", "native_settings")
 RELEASED = "keras", "keras_precision"  # in older images; library state has them now
@@ -233,6 +235,8 @@ IN_ADAPTERS = {"backend": "matplotlib", "figures": "matplotlib", "matplotlib": "
 
 _functions = {**vars(environment), **vars(interpreter), **vars(native_settings), **vars(lazy_imports),
               **globals(),
+              "capture_library_modules": library_modules.capture,
+              "restore_library_modules": library_modules.restore,
               "capture_jax": jax_parts.options, "restore_jax": jax_parts.set_options,
               **{"capture_" + part: functools.partial(capture_in_adapter, part) for part in IN_ADAPTERS},
               **{"restore_" + part: functools.partial(restore_in_adapter, part) for part in IN_ADAPTERS}}

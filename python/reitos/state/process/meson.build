@@ -11,6 +11,7 @@ state_files = files(
   'input_history.py',
   'interpreter.py',
   'jax_parts.py',
+  'library_modules.py',
   'library_state.py',
   'modules.py',
   'moved_folder.py',

@@ -46,6 +46,7 @@ from reitos.state.process import (
     computed_defaults,
     hooks,
     jax_parts,
+    library_modules,
     library_state,
     native_settings,
     patches,
@@ -166,6 +167,8 @@ def source_folder(name):
     top = sys.modules.get(name.partition(".")[0])
     file = getattr(top, "__file__", None)
     if not isinstance(file, str) or name.partition(".")[0] in ("reitos", "__main__", "__mp_main__"):
+        return None
+    if library_modules.is_noted(name.partition(".")[0]):
         return None
     folder = os.path.dirname(os.path.abspath(file))
     if hasattr(top, "__path__"):
