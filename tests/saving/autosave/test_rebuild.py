@@ -1,0 +1,360 @@
+"""A script that cannot be restored runs its set-up again, and goes on with the saved contents in its objects."""
+
+import signal
+import subprocess
+import textwrap
+
+import pytest
+import run_status
+from cli import PYTHON, Cli
+from long_cells import install_cues
+
+RUN = "run", "train.py", "--resume"
+HEAD = """\
+import multiprocessing, os, random, sys
+import numpy as np
+if os.path.exists("undisturbed"):
+    save_if = kill_if = lambda *args: None
+else:
+    from autosave_cues import kill_if, save_if
+def is_continued():
+    return os.path.exists("cue-kill")
+class Model:
+    def __init__(self, seed=0):
+        self.rng = np.random.default_rng(seed)
+        self.w = self.rng.normal(size=4)
+        self.half = self.w[:2]
+        self.steps = multiprocessing.Value("i", 0)  # its lock cannot be saved
+    def step(self):
+        self.w -= 0.1 * self.rng.normal(size=4) * random.random()
+        self.steps.value += 1
+        print("step", self.steps.value, flush=True)
+        return float(self.half.sum())
+def cues(count):
+    save_if(count == 5)
+    kill_if(count == 9)
+random.seed(1)
+"""
+PROGRAMS = {
+    "one loop": """
+        model, total = Model(), 0
+        for count in range(12):
+            total += model.step()
+            cues(count)
+        print("result", total, model.w)
+        """,
+    "while in a function": """
+        def main():
+            model, count, history = Model(), 0, []
+            def note(loss):
+                nonlocal count
+                history.append(loss)
+                count += 1
+            while count < 12:
+                note(model.step())
+                cues(count)
+            return history
+        print("result", main())
+        """,
+    "nested calls and blocks": """
+        import contextlib
+        def run_epoch(model, epoch, order):
+            with contextlib.ExitStack() as stack:
+                stack.callback(print, "result of epoch", epoch) if epoch > 0 else None
+                for index, item in enumerate(order):
+                    loss = item * model.step()
+                    cues(4 * epoch + index)
+            return loss
+        def main():
+            model, losses = Model(), []
+            try:
+                for epoch in range(3):
+                    if epoch >= 0:
+                        losses.append(run_epoch(model, epoch, random.sample(range(9), 4)))
+                else:
+                    print("result", losses)
+            finally:
+                print("result in finally", model.steps.value)
+        main()
+        """,
+    "set-up inside an outer loop": """
+        def train(fold):
+            model = Model(fold)
+            for count in range(4 * fold, 4 * fold + 4):
+                loss = model.step()
+                cues(count)
+            return loss
+        total = 0.0
+        for fold in range(3):
+            total += train(fold)
+        print("result", total)
+        """,
+    "comprehension": """
+        def train(model, start):
+            for count in range(start, start + 4):
+                loss = model.step()
+                cues(count)
+            return loss
+        model = Model()
+        print("result", [train(model, start) for start in (0, 4, 8)])
+        """,
+    "generator": """
+        class Engine:
+            def epoch(self, start):
+                for count in range(start, start + 4):
+                    self.loss = self.model.step()
+                    self.cues(count)
+                    if self.loss > 1e9:
+                        yield
+            def epochs(self):
+                for epoch in range(3):
+                    yield from self.epoch(4 * epoch)
+            def cues(self, count):
+                if count == 4 and not os.path.exists("undisturbed"):
+                    from reitos.autosave import service
+                    service._active.rebuilding._blocked_since = 1e-9  # it has searched for long
+                cues(count)
+            def run(self):
+                self.model, self.running = Model(), self.epochs()
+                while True:
+                    try:
+                        return next(self.running)
+                    except StopIteration:
+                        return self.loss
+        print("result", Engine().run())
+        """,
+}
+
+
+@pytest.fixture
+def cli():
+    made = Cli()
+    made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
+    yield made
+    made.close()
+
+
+def results(output):
+    return [line for line in output.splitlines() if line.startswith("result")]
+
+
+def run_plainly(cli):
+    folder = cli.home / "plain"
+    folder.mkdir()
+    (folder / "undisturbed").touch()
+    done = subprocess.run([PYTHON, cli.work / "train.py"], cwd=folder, capture_output=True, text=True, check=True)
+    return results(done.stdout)
+
+
+def kill(cli, source, head=HEAD):
+    (cli.work / "train.py").write_text(head + textwrap.dedent(source))
+    return cli(*RUN, rc=-signal.SIGKILL)
+
+
+def assert_rebuilt(cli, done):
+    assert "Running the set-up again" in done.err
+    assert "Starting from the beginning" not in done.err, done.err
+    assert "cannot " not in (cli.data / "run/scripts.log").read_text()
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_program_with_a_gap_continues_exactly(cli, name):
+    first = kill(cli, PROGRAMS[name])
+    assert "would run its set-up again" in first.err
+    second = cli(*RUN)
+    assert_rebuilt(cli, second)
+    assert "step 1\n" not in second.out.partition("step 4\n")[0]
+    assert "The savepoint lacks" in second.err and "Verified" in second.err, second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_verdict_names_the_way_and_the_gap(cli):
+    kill(cli, PROGRAMS["one loop"])
+    [status] = run_status.read_all(cli.data)
+    verdict = status["protection"]
+    assert (verdict["state"], verdict["way"]) == ("unchecked", "rebuild")
+    assert "model could not be saved" in verdict["why"]["text"] and "SemLock" in verdict["why"]["text"]
+
+
+def test_rebuilt_run_is_rebuilt_again(cli):
+    source = PROGRAMS["nested calls and blocks"].replace(
+        "cues(4 * epoch + index)",
+        "cues(4 * epoch + index); save_if(model.steps.value == 11, 'b'); kill_if(model.steps.value == 13, 'c')")
+    kill(cli, source.replace("range(3)", "range(4)"))
+    cli(*RUN, rc=-signal.SIGKILL)
+    last = cli(*RUN)
+    assert_rebuilt(cli, last)
+    assert last.out.startswith("result of epoch 2\nstep 13\n") or last.out.startswith("step 12\n"), last.out
+    assert results(last.out) == run_plainly(cli)[1:]
+
+
+def test_saved_values_win_over_an_unseeded_set_up(cli):
+    first = kill(cli, """
+        def main():
+            model, name, scale = Model(None), os.urandom(4).hex(), random.SystemRandom().random()
+            train(model, lambda: scale)
+            print("name", name)
+        def train(model, scale):
+            for count in range(12):
+                print("loss", count, scale() * model.step(), sys._getframe(1).f_locals["name"])
+                cues(count)
+        main()
+        """)
+    second = cli(*RUN)
+    assert_rebuilt(cli, second)
+    [repeated] = [line for line in first.out.splitlines() if line.startswith("loss 8")]
+    assert repeated in second.out.splitlines()
+    assert f"name {repeated.split()[-1]}" in second.out
+
+
+FAILURES = {
+    "raises": ("if is_continued() and first_try(): raise OSError('no data')", "the set-up raised OSError: no data"),
+    "exits": ("if is_continued() and first_try(): sys.exit(0)", "ended before it came to the savepoint's loop"),
+    "goes another way": ("skips = is_continued() and first_try()", "went another way than before, at train.py:"),
+    "lacks the object": ("if is_continued() and first_try(): model.steps = None",
+                         "has not made what model.steps needs"),
+}
+
+
+@pytest.mark.parametrize("name", FAILURES)
+def test_failed_set_up_leads_to_a_plain_run(cli, name):
+    line, cause = FAILURES[name]
+    kill(cli, f"""
+        from autosave_cues import first_time
+        def first_try():
+            return first_time("try")
+        model, skips = Model(), False
+        {line}
+        if not skips:
+            for count in range(12):
+                loss = model.step()
+                cues(count)
+        print("result", loss)
+        """)
+    second = cli(*RUN)
+    assert cause in second.err and "Starting from the beginning" in second.err, second.err
+    assert second.out.startswith("step 1\n") and len(results(second.out)) == 1
+
+
+def test_edited_script_with_gaps_runs_plainly(cli):
+    kill(cli, PROGRAMS["one loop"])
+    script = cli.work / "train.py"
+    script.write_text(script.read_text().replace("0.1 *", "0.2 *"))
+    second = cli(*RUN)
+    assert "its code changed since the savepoint" in second.err and "Running the set-up" not in second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_iterator_that_cannot_be_saved_is_no_gap(cli):
+    first = kill(cli, """
+        import subprocess
+        model = Model()
+        lines = subprocess.Popen(["seq", "0", "11"], stdout=subprocess.PIPE).stdout
+        for line in lines:
+            loss = int(line) * model.step()
+            cues(int(line))
+        print("result", loss)
+        """)
+    assert "would run its set-up again" not in first.err
+    assert results(cli(*RUN).out) == run_plainly(cli)
+
+
+OUTSIDE = """
+    import socket, threading
+    def serve(peer, total=0):
+        while peer.recv(1):
+            total += 1
+            peer.send(bytes([total]))
+    mine, theirs = socket.socketpair()
+    threading.Thread(target=serve, args=(theirs,), daemon=True).start()
+    model = Model()
+    for count in range(12):
+        mine.send(b"?")
+        loss = mine.recv(1)[0] * model.step()
+        cues(count)
+    print("result", loss)
+    """
+
+
+def test_gap_that_has_lost_state_leads_to_a_plain_run(cli):
+    kill(cli, OUTSIDE)
+    second = cli(*RUN)
+    assert "the rebuilt run did not repeat its steps" in second.err, second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+# ---- savepoints without gaps ----
+
+WHOLE = HEAD.replace('multiprocessing.Value("i", 0)', 'type("Count", (), {"value": 0})()')
+LIBRARY = """\
+class Handle:
+    def __init__(self):
+        self.count = 0
+    def __reduce__(self):
+        return make, (), vars(self)
+def make():
+    raise RuntimeError("only the constructor can make one")
+"""
+
+
+def test_savepoint_is_restored_by_default_and_rebuilt_on_request(cli):
+    source = "print('set-up')\n" + textwrap.dedent(PROGRAMS["nested calls and blocks"])
+    kill(cli, source, WHOLE)
+    cli.env["REITOS_CONTINUE"] = "rebuild"
+    second = cli(*RUN)
+    assert_rebuilt(cli, second)
+    assert second.out.startswith("set-up\nstep 7\n") and "The savepoint lacks" not in second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_forced_restoring_takes_no_savepoint_with_gaps(cli):
+    cli.env["REITOS_CONTINUE"] = "restore"
+    assert "would run its set-up again" not in kill(cli, PROGRAMS["one loop"]).err
+    assert cli(*RUN).out.startswith("step 1\n")
+
+
+HIDDEN_FACTOR = """
+    import locale
+    locale.textdomain("2")  # a setting of the C library, which no savepoint has
+    def factor():
+        return {}
+    model = Model()
+    for count in range(12):
+        loss = factor() * model.step()
+        cues(count)
+    print("result", loss)
+    """
+
+
+@pytest.mark.parametrize("factor", ["1 + locale.textdomain(None).isdigit()", "int(locale.textdomain(None))"],
+                         ids=["differs", "raises"])
+def test_restored_run_that_differs_is_rebuilt(cli, factor):
+    kill(cli, HIDDEN_FACTOR.format(factor), WHOLE)
+    second = cli(*RUN)
+    assert_rebuilt(cli, second)
+    assert "the restored run did not repeat its steps" in second.err and "Verified" in second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_restored_run_that_raises_later_is_rebuilt_by_the_next_command(cli):
+    kill(cli, HIDDEN_FACTOR.format("int(locale.textdomain(None)) if count == 11 else 1"), WHOLE)
+    assert "ValueError" in cli(*RUN, rc=1).err
+    third = cli(*RUN)
+    assert "a restored attempt has raised ValueError" in third.err
+    assert results(third.out) == run_plainly(cli)
+
+
+def test_savepoint_that_cannot_be_restored_is_rebuilt(cli):
+    (cli.work / "handles.py").write_text(LIBRARY)
+    kill(cli, """
+        import handles
+        model, handle = Model(), handles.Handle()
+        for count in range(12):
+            handle.count += model.step()
+            cues(count)
+        print("result", handle.count)
+        """, WHOLE)
+    second = cli(*RUN)
+    assert "its savepoint cannot be restored" in second.err, second.err
+    assert second.out.startswith("step 7\n"), second.err
+    assert results(second.out) == run_plainly(cli)
