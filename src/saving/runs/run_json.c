@@ -134,8 +134,13 @@ static json_t *describe_protection(const struct run_history *h)
     const char *code = json_get_str(json_object_get(verdict, "why"), "code", NULL);
     if (!state)
         return json_null();
-    return json_pack("{s:s,s:o}", "state", state, "code",
-                     run_json_text(json_get_str(verdict, "code", code)));
+    const char *way = json_get_str(verdict, "way", NULL);
+    if (!json_is_object(json_object_get(h->state.status, "protection")) &&
+        json_object_get(saved, "gaps"))
+        way = "rebuild";
+    return json_pack("{s:s,s:o,s:o*}", "state", state, "code",
+                     run_json_text(json_get_str(verdict, "code", code)), "way",
+                     way ? run_json_text(way) : NULL);
 }
 
 /* Returns why the last request to pause was refused or is delayed, or NULL. */

@@ -169,11 +169,10 @@ def test_program_with_a_gap_continues_exactly(cli, name):
 
 
 def test_verdict_names_the_way_and_the_gap(cli):
-    kill(cli, PROGRAMS["one loop"])
+    first = kill(cli, PROGRAMS["one loop"])
     [status] = run_status.read_all(cli.data)
-    verdict = status["protection"]
-    assert (verdict["state"], verdict["way"]) == ("unchecked", "rebuild")
-    assert "model could not be saved" in verdict["why"]["text"] and "SemLock" in verdict["why"]["text"]
+    assert status["protection"] == {"state": "unchecked", "code": "value-unsaved", "way": "rebuild"}
+    assert "set-up again, because model could not be saved (_multiprocessing.SemLock" in first.err
 
 
 def test_rebuilt_run_is_rebuilt_again(cli):

@@ -22,11 +22,12 @@ def runner():
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seeds", quick_and_extended([QUICK, *EXTENDED], [QUICK]), ids=str)
-def test_verification_agrees_with_plain_python(runner, seeds):
+@pytest.mark.parametrize("way", ["restore", "rebuild"])
+def test_verification_agrees_with_plain_python(runner, seeds, way):
     outcomes = set()
     for seed in seeds:
         program = programs.generate(seed)
-        result = runner.run(program)
+        result = runner.run(program, way)
         assert result.outcome is not Outcome.FAILED, f"Seed {seed}: {program}{result.detail}"
         outcomes.add(result.outcome)
     assert outcomes >= {Outcome.VERIFIED, Outcome.REPORTED}

@@ -212,7 +212,9 @@ class _Reader:
             setter = self._build(setter) if setter else self._real.set_state
             setter(target, self._build(state))
 
-    def make(self, tag: str, args: tuple[Any, ...]) -> Make:
+    def make(self, tag: str, args: tuple[Any, ...]) -> Any:
+        if tag == "instance":  # it only puts an object after its class, which the loader does anyway
+            return args[1]
         node = Make(tag, args)
         if tag == "tensor" and name_of(args[7])[1] == "Parameter":
             self.saved.parameters.append(node)

@@ -28,7 +28,7 @@ from reitos.autosave.rebuild.graph import ATOMS, Call, Gap, Instance, Make, Node
 from reitos.autosave.rebuild.pairs import Attributes, Builder, Entries, Items, Pair, Part, Replaced
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.frames import frame_reader
-from reitos.state.objects import attributes, gaps, generators, reducers, shared_memory
+from reitos.state.objects import attributes, gaps, generators, guarded_reducer, reducers, shared_memory
 from reitos.state.pytorch import replicas, shards, wrapper_tensors
 
 NEW_OBJECT = vars(copyreg)["__newobj__"], vars(copyreg)["_reconstructor"]
@@ -151,13 +151,52 @@ def _match_collection(saved: Call, live: Any) -> Pair | None:
 
 
 def _is_empty_constructor(saved: Call, live: Any) -> bool:
-    """Returns whether the call only makes an empty object of the live one's class, which is written in Python."""
+    """Returns whether the call makes what the live object was before it got its state. Its class is Python's."""
     if solid_base(type(live)) is not object or saved.items or saved.pairs:
         return False
     if any(saved.function is function for function in NEW_OBJECT):
         is_bare = len(saved.args) == 1 or saved.args[1:] == (object, None)
         return is_bare and is_same_class(saved.args[0], type(live))
-    return not saved.args and saved.function is type(live)
+    if not saved.args and saved.function is type(live):
+        return True
+    has_reducer = lookup(type(live), "__reduce__") is not lookup(object, "__reduce__")
+    if not has_reducer or saved.state is None or not pairs.has_only_atoms(saved.args):
+        return False
+    fresh = _reduce(live)
+    return len(fresh) > 2 and fresh[0] is saved.function and pairs.has_only_atoms(fresh[1]) and fresh[1] == saved.args
+
+
+def _reduce(live: Any) -> tuple[Any, ...]:
+    """Returns the result of a live object's reducer, or an empty tuple if it has none to compare with."""
+    try:
+        reduced = guarded_reducer.reduce(live, attributes.snapshot(live))
+    except Exception:  # noqa: BLE001 - the saved object then replaces it
+        return ()
+    return reduced if type(reduced) is tuple else ()
+
+
+class Compiled(Pair):
+    """A native wrapper of a function, such as the result of jax.jit(). Only that function can have state."""
+
+    def __init__(self, saved: Call, live: Any, function: Any) -> None:
+        super().__init__(saved, live)
+        self._function = function
+
+    def parts(self) -> Iterator[Part]:
+        yield ".__wrapped__", self._function, self.live.__wrapped__
+
+
+def _match_compiled(saved: Call, live: Any) -> Pair | None:
+    state = _plain_state(saved)
+    if saved.function is not NEW_OBJECT[0] or saved.args[0] is not type(live) or type(state) is not dict:
+        return None
+    wrapped = attributes.instance_dict(live).get("__wrapped__")
+    if not callable(live) or type(wrapped) is not types.FunctionType:
+        return None
+    for part in state.values():
+        if part is wrapped or (is_made(part, "function") and _is_same_code(part.args[0], wrapped.__code__)):
+            return Compiled(saved, live, part)
+    return None
 
 
 def _match_empty_constructor(saved: Call, live: Any) -> Pair:
@@ -165,7 +204,7 @@ def _match_empty_constructor(saved: Call, live: Any) -> Pair:
     setter = lookup(type(live), "__setstate__")
     is_plain = setter is None or (module_class and setter is lookup(module_class, "__setstate__"))
     if is_plain and saved.setter is None and type(saved.state) is dict:
-        return Attributes(saved, live, saved.state, saved.args[0] if saved.args else None)
+        return Attributes(saved, live, saved.state, next(iter(saved.args), None))
     return pairs.Refilled(saved, live, _state_parts(saved, live))
 
 
@@ -204,7 +243,7 @@ def _match_call(saved: Call, live: Any) -> Pair | None:
         return pair
     if _is_empty_constructor(saved, live):
         return _match_empty_constructor(saved, live)
-    return _match_random(saved, live)
+    return _match_random(saved, live) or _match_compiled(saved, live)
 
 
 def _match_container(saved: Make, live: Any) -> Pair | None:

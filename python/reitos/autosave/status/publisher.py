@@ -26,7 +26,7 @@ from reitos.autosave.status.pause_answer import PauseAnswer
 from reitos.autosave.status.record_file import Record, RecordFile
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
-from reitos.state.common import cuda_driver
+from reitos.state.common import continue_options, cuda_driver
 from reitos.state.common.notices import Notices
 from reitos.wording.losses import code_of
 from reitos.wording.messages import CELL, SCRIPT, message, render
@@ -154,6 +154,8 @@ class Publisher:
         record["execution"] = execution.key
         verdict = execution.verdict
         record["protection"] = {"state": verdict.state, "code": code_of(verdict.why)} if verdict else None
+        if verdict and verdict.rebuilds:
+            record["protection"]["way"] = continue_options.REBUILD
         if verification := _describe_verification(cell):  # it outlasts its cell in a batch notebook
             record["verification"] = verification
         record["witnessed_steps"] = execution.witnessed_steps

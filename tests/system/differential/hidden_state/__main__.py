@@ -27,6 +27,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", type=seeds_of, nargs="+", help="a seed, or FIRST-LAST")
     parser.add_argument("-v", "--verbose", action="store_true", help="also print the programs that pass")
+    parser.add_argument("--way", choices=("restore", "rebuild"), default="restore")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that the daemon is stopped
     counts, failed = collections.Counter(), []
@@ -34,7 +35,7 @@ def main():
         for seed in (seed for seeds in args.seeds for seed in seeds):
             program = programs.generate(seed)
             try:
-                result = runner.run(program)
+                result = runner.run(program, args.way)
             except (AssertionError, WebSocketTimeoutException, subprocess.SubprocessError):  # a crash or a hang
                 result = Result(Outcome.FAILED, traceback.format_exc())
             counts[result.outcome] += 1

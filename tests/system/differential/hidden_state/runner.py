@@ -83,22 +83,27 @@ class Runner(contextlib.ExitStack):
         notices = [*(each.text for each in kernel.notices), *(text for _, text in kernel.verifications)]
         return Attempts(first, second, codes), "\n".join([*notices, output.error])
 
-    def _run_script(self, program):
+    def _run_script(self, program, way):
         """Returns the attempts, of which the codes are only those of the last result, and the notices."""
         with contextlib.closing(Cli()) as cli:
             libraries = install_cues(cli.home)
             shutil.copytree(LIBRARY, libraries, dirs_exist_ok=True)
-            cli.env.update(self._env, PYTHONPATH=libraries)
+            cli.env.update(self._env, PYTHONPATH=libraries, REITOS_CONTINUE=way)
             (cli.work / "train.py").write_text("".join(program.cells()))
             with self._traced(**program.cues()) as first:
                 cli(*RUN, rc=-signal.SIGKILL)
             with self._traced() as second:
                 _, notices = cli.start(*RUN).communicate(timeout=TIMEOUT_S)
             results = [status["verification"] for status in run_status.read_all(cli.data)]
+        assert ("Running the set-up again" in notices) == (way == "rebuild"), notices
         return Attempts(first, second, [result["code"] for result in results if result]), notices
 
-    def run(self, program):
+    def run(self, program, way="restore"):
+        """A program that is rebuilt always runs as a script."""
         plain = self.run_plain(program)
-        attempts, notices = self._run_script(program) if program.is_script else self._run_cells(program)
+        if program.is_script or way == "rebuild":
+            attempts, notices = self._run_script(program, way)
+        else:
+            attempts, notices = self._run_cells(program)
         outcome, reason = oracle.judge(program, plain, attempts)
         return Result(outcome, f"{reason}\nRecorded steps: {oracle.recorded_steps(attempts.first)}\n{notices}")
