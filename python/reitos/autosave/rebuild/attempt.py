@@ -40,6 +40,8 @@ from reitos.autosave.rebuild.route import Step
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave, quote_command
 from reitos.autosave.witness.verifier import Verifier
+from reitos.state.common import continue_options
+from reitos.state.common.continue_options import INEXACT
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
@@ -113,6 +115,8 @@ class Attempt:
         frame_reader.require_supported_interpreter()
         if cell.source != autosave.source:
             raise NotResumable(message("rebuild-failed", why=message("rebuild-changed", what="its code")))
+        if autosave.caveat and not autosave.accepts_inexact and INEXACT not in continue_options.chosen():
+            raise NotResumable(message("savepoint-inexact", why=autosave.caveat))
         plan = ChangePlan(autosave.version, autosave.where)
         file_guard.check_newer_work(plan, cell.execution, autosave)
         self._read_outline()
