@@ -788,6 +788,7 @@ class RunningCell:
             "transcript": self.execution.capture_output(),
             "witnessed": self.witness.is_expected(),
             "work": self.execution.work.capture(),
+            "workers": self.rebuilding.capture_workers(),
             "written": self.execution.capture_files(),
         }
 

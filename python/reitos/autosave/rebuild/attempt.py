@@ -29,7 +29,7 @@ from reitos.autosave.corrections.running_loops import progress_of
 from reitos.autosave.planning import consent
 from reitos.autosave.planning.changes import ChangePlan, Verdict
 from reitos.autosave.position import Position, waits_for_command
-from reitos.autosave.rebuild import copies, graph, loading
+from reitos.autosave.rebuild import copies, graph, loading, workers
 from reitos.autosave.rebuild.follower import Follower
 from reitos.autosave.rebuild.frames import Frames
 from reitos.autosave.rebuild.loading import Loader
@@ -58,7 +58,7 @@ from reitos.wording.messages import message, reason_of
 
 POLL_S = 2
 # The entries of a savepoint's description of its cell that hold none of the program's objects.
-PLAIN_ENTRIES = "where", "clocks", "includes", "inputs", "transcript", "witnessed", "work", "written"
+PLAIN_ENTRIES = "where", "clocks", "includes", "inputs", "transcript", "witnessed", "work", "workers", "written"
 
 
 def _read_steps(frames: dict[str, Any]) -> list[Step]:
@@ -254,6 +254,7 @@ class Attempt:
         self._notes += process.assign() + load_notes.take_notes({}) + self._describe_gaps(pairing)
         self._notes += Downtime(cell.host, cell.source, self._autosave.count,
                                 self._running.get("clocks")).skip(position, is_edited=False)
+        self._notes += workers.load(self._running.pop("workers", None))
         redirection.restore(position["output"])
         self._return_files(position, loader)
         self._follower.stop(frames.write())

@@ -14,6 +14,13 @@ rebuild_files = files(
   'route.py',
   'service.py',
   'ways.py',
+  'worker_datasets.py',
+  'worker_images.py',
+  'worker_link.py',
+  'worker_pipes.py',
+  'worker_registry.py',
+  'worker_state.py',
+  'workers.py',
 )
 foreach f : rebuild_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -18,7 +18,8 @@ import types
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from reitos.autosave.rebuild import ways
+from reitos.autosave import NotResumable
+from reitos.autosave.rebuild import ways, workers
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
@@ -26,7 +27,7 @@ from reitos.state.common.reflection import class_name, is_a, lookup
 from reitos.state.objects import placeholders
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
-from reitos.wording.messages import has_code, message
+from reitos.wording.messages import has_code, message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.boundaries import Site
@@ -67,6 +68,10 @@ class Rebuilding:
         self._hopeless: set[Site] = set()
         self._blocked_since: float | None = None
         self._not_reentered = ""  # why the frames cannot be re-entered
+        self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
+        workers.observe_loaders()
+        if self.is_possible:
+            workers.observe()
 
     # ---- continuing ----
 
@@ -112,6 +117,15 @@ class Rebuilding:
         cell.code.passes_any_call = True
         return True
 
+    def capture_workers(self) -> workers.SavedWorkers | None:
+        """Returns the state of the program's workers, if the savepoint keeps gaps. review() reports a failure."""
+        self._worker_obstacle = None
+        try:
+            return workers.capture() if self.keeps_gaps else None
+        except NotResumable as error:
+            self._worker_obstacle = reason_of(error)
+            return None
+
     def encoding(self) -> contextlib.AbstractContextManager[None]:
         """Surrounds the encoding of a savepoint."""
         return placeholders.keeping_gaps() if self.keeps_gaps else contextlib.nullcontext()
@@ -135,6 +149,8 @@ class Rebuilding:
                 obstacle = needs.find_inexact()
         elif not self._required:
             self.keeps_gaps = False
+        if gaps and self._worker_obstacle:
+            obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
         if obstacle is None:
             self._cell.execution.gaps = gaps
             self._cell.code.passes_any_call &= gaps is not None

@@ -134,6 +134,11 @@ class CodeMap:
             if sys.version_info >= (3, 13):
                 self.yields[end] = point
 
+    def loop_head_at(self, offset: int) -> Point | None:
+        """Returns the point of a frame that is asking a `for` loop's iterator for its next item."""
+        start = next(item.start for item in self._instructions if item.start <= offset < item.end)
+        return self._for_heads.get(start)
+
     def call_in_comprehension(self, offset: int, frame: types.FrameType) -> Point | None:
         """`frame` is that of the comprehension that the code runs at `offset`."""
         codes = ([item.argument for item in instructions if comprehensions.is_code(item.argument)]

@@ -7,7 +7,6 @@ the same state. Each repeated batch is compared with the original.
 from __future__ import annotations
 
 import collections
-import functools
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -93,8 +92,7 @@ class RestoredLoaderIterator:
         loader = loader_passes.copy_of(self._loader)
         loader.generator = sys.modules["torch"].Generator()  # the constructor draws a seed from it
         if self._random_states:
-            loader.worker_init_fn = functools.partial(worker_random.start_worker, loader.worker_init_fn,
-                                                      self._random_states)
+            loader.worker_init_fn = worker_random.make_initializer(loader.worker_init_fn, self._random_states)
         iterator = type(kind.__name__, (kind,), {"__setattr__": set_attribute})(loader, *self._ARGUMENTS)
         object.__setattr__(iterator, "__class__", kind)
         iterator._index_sampler = self._loader._index_sampler

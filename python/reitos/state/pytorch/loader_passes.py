@@ -85,6 +85,8 @@ def record(patch: Patch, kind: Any) -> None:
     def reset(iterator: object, loader: object, *args: object, **options: object) -> None:
         with contextlib.ExitStack() as stack:
             with patch.recording(iterator):
+                if getattr(iterator, ATTRIBUTE) is None:
+                    worker_random.note_start(iterator, loader)
                 current = Pass(loader)
                 setattr(iterator, ATTRIBUTE, current)
                 stack.enter_context(worker_random.reading(iterator, current.random_states))

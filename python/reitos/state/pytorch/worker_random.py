@@ -1,26 +1,51 @@
-"""Reads and sets the global random generators of persistent DataLoader workers, which are seeded only once."""
+"""Reads and sets what persistent DataLoader workers keep between passes: generators and their data set."""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import random
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, Protocol
 
-States = dict[int, tuple[Any, Any, list[int]]]  # by worker: those of random, NumPy and PyTorch
+# By worker: the states of random, NumPy and PyTorch, and that of the data set, which older savepoints lack.
+States = dict[int, tuple[Any, ...]]
+REPORT = "_reitos_report"  # an iterator's attribute
 
 # Source, because a spawned worker may be unable to import this package.
 READ = """(lambda m: (m['torch'].utils.data.get_worker_info().id, (
     m['random'].getstate(), m.get('numpy') and m['numpy'].random.get_state(False),
-    m['torch'].get_rng_state().tolist())))(__import__('sys').modules)"""
+    m['torch'].get_rng_state().tolist(), report and report())))(__import__('sys').modules)"""
+
+
+class DatasetStates(Protocol):
+    """Makes calls that can be pickled, and are to run in a worker (autosave/rebuild/worker_datasets.py)."""
+
+    def prepare_report(self, loader: Any) -> Callable[[], object]:
+        """The call returns what the worker has changed in the loader's present data set, or None."""
+
+    def prepare_load(self, saved: Any) -> Callable[[], object]:
+        """The call makes those changes again."""
+
+
+dataset_states: DatasetStates | None = None  # set in a process that takes savepoints
 
 
 class _Query:
     """Becomes its answer when a worker unpickles it."""
 
+    def __init__(self, report: Callable[[], object] | None) -> None:
+        self._report = report
+
     def __reduce__(self) -> tuple[object, ...]:
-        return eval, (READ, {})
+        return eval, (READ, {"report": self._report})
+
+
+def note_start(iterator: Any, loader: Any) -> None:
+    """Call it when an iterator has started its workers."""
+    if dataset_states and loader.persistent_workers:
+        setattr(iterator, REPORT, dataset_states.prepare_report(loader))
 
 
 def is_query(seed: object) -> bool:
@@ -43,7 +68,7 @@ def reading(iterator: Any, states: States) -> Iterator[None]:
             states.update([answer])
         return received
 
-    iterator._shared_seed, iterator._get_data = _Query(), get_data
+    iterator._shared_seed, iterator._get_data = _Query(getattr(iterator, REPORT, None)), get_data
     try:
         yield
     finally:
@@ -51,10 +76,20 @@ def reading(iterator: Any, states: States) -> Iterator[None]:
         del iterator._get_data
 
 
-def start_worker(initialize: Callable[[int], object] | None, states: States, worker: int) -> None:
-    """Runs in a new worker, in place of the loader's worker_init_fn."""
+def make_initializer(initialize: Callable[[int], object] | None, states: States) -> Callable[[int], None]:
+    """Returns a worker_init_fn that calls `initialize`, and then gives the new worker its saved state."""
+    loads = {worker: dataset_states.prepare_load(state[3]) for worker, state in states.items()
+             if dataset_states and any(state[3:])}
+    generators = {worker: state[:3] for worker, state in states.items()}
+    return functools.partial(_start_worker, initialize, generators, loads)
+
+
+def _start_worker(initialize: Callable[[int], object] | None, states: States,
+                  loads: dict[int, Callable[[], object]], worker: int) -> None:
     if initialize is not None:
         initialize(worker)
+    if worker in loads:
+        loads[worker]()
     torch = sys.modules["torch"]
     python_state, numpy_state, torch_state = states[worker]
     random.setstate(python_state)

@@ -1,0 +1,159 @@
+"""The worker processes of a script continue with their state."""
+
+import os
+import signal
+import subprocess
+from contextlib import closing
+
+import pytest
+import worker_programs as programs
+from cli import BUILD, REPO, Cli
+from long_cells import CUES, install_cues
+from variations import quick_and_extended
+from waiting import scaled
+
+RUN = "run", "train.py", "--resume"
+ML_PYTHON = REPO / "build/venv-ml/bin/python"
+DEADLINE = scaled(120)
+# Plain Python and spawned workers need the cues only as names.
+LAZY_CUES = f"""save_if = kill_if = bool
+if "reitos.script.run" in sys.modules:
+    {CUES}
+    from reitos.state.common.timers import timers
+    timers.set(busy_thread_s=float(os.environ["REITOS_TEST_BUSY_S"]))
+"""
+
+
+@pytest.fixture
+def cli():
+    with closing(Cli()) as made:
+        made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000",
+                        REITOS_TEST_BUSY_S=str(DEADLINE), OMP_NUM_THREADS="1")
+        (made.work / "helper.py").write_text(programs.HELPER)
+        yield made
+
+
+def write(cli, program):
+    (cli.work / "train.py").write_text(programs.source_of(program).replace(CUES, LAZY_CUES))
+
+
+def finish(cli, command):
+    """Returns the exit code, the output and the errors. Files take them, since workers outlive a kill."""
+    with open(cli.home / "out", "w+") as out, open(cli.home / "err", "w+") as err:
+        process = subprocess.Popen(command, cwd=cli.work, env=cli.env, stdout=out, stderr=err,
+                                   stdin=subprocess.DEVNULL, start_new_session=True)
+        try:
+            process.wait(DEADLINE)
+        finally:
+            end_group(process.pid)
+    return process.returncode, (cli.home / "out").read_text(), (cli.home / "err").read_text()
+
+
+def end_group(leader):
+    try:
+        os.killpg(leader, signal.SIGKILL)
+    except ProcessLookupError:
+        pass
+
+
+def run_plainly(cli):
+    code, out, err = finish(cli, [cli.env["REITOS_PYTHON"], "train.py"])
+    assert code == 0, err
+    return out
+
+
+def run(cli, expected_code=0):
+    code, out, err = finish(cli, [BUILD / "reitos", *RUN])
+    assert code == expected_code, err
+    return out, err
+
+
+def assert_continues_exactly(cli, program):
+    write(cli, program)
+    expected = run_plainly(cli)
+    first, first_errors = run(cli, -signal.SIGKILL)
+    assert expected.startswith(first)
+    out, err = run(cli)
+    assert out.strip() == expected[expected.index("step 3 "):].strip(), first_errors + err
+    return err
+
+
+@pytest.mark.parametrize("name", quick_and_extended(programs.PROGRAMS, ["every place", "unread replies"]))
+def test_workers_continue_with_their_state(cli, name):
+    assert_continues_exactly(cli, programs.PROGRAMS[name])
+
+
+@pytest.mark.parametrize("name", quick_and_extended(programs.REFUSED, ["busy"]))
+def test_no_savepoint_is_taken_without_the_state_of_a_worker(cli, name):
+    reason, program = programs.REFUSED[name]
+    write(cli, program)
+    cli.env["REITOS_TEST_BUSY_S"] = "0.5" if name in ("busy", "shared memory", "unread request") else "300"
+    expected = run_plainly(cli)
+    first, first_errors = run(cli, -signal.SIGKILL)
+    out, err = run(cli)
+    assert expected.startswith(first) and out == expected
+    assert reason in first_errors + err
+
+
+@pytest.mark.extended
+def test_state_is_not_loaded_into_a_worker_that_waits_elsewhere(cli):
+    write(cli, "def serve(pipe):\n    total = pipe.recv()\n    while True:\n        pipe.send(total)\n"
+               "        total += pipe.recv()\n\ndef main():\n    pipe = connect(serve)" + programs.STEPS)
+    expected = run_plainly(cli)
+    run(cli, -signal.SIGKILL)
+    out, err = run(cli)
+    assert out == expected and "but the new process waits at line" in err
+
+
+def test_worker_behaves_as_under_plain_python(cli):
+    write(cli, """
+import queue, threading
+
+def serve(pipe, tasks):
+    pipe.send([pipe.poll(), pipe.poll(0.01), threading.active_count(), mp.connection.wait([tasks._reader], 0)])
+    try:
+        mp.Queue().get(timeout=0.01)
+    except queue.Empty:
+        pipe.send(pipe.recv_bytes() + tasks.get())
+    tasks.close()
+    for call in tasks.get, pipe.recv:
+        try:
+            call()
+        except (ValueError, EOFError) as error:
+            print(type(error), flush=True)
+    os.closerange(3, 1000)
+    pipes = [mp.Pipe() for _ in range(20)]  # one of them has the number of the side channel
+    for near, far in pipes:
+        far.send(0), near.send(0)
+    os._exit(sum(near.recv() + far.recv() for near, far in pipes) + 3)
+
+def main():
+    (pipe, other), tasks = mp.Pipe(), mp.get_context("spawn").Queue()
+    process = start(serve, other, tasks, method="spawn")
+    print(pipe.recv(), sorted(vars(process)))
+    pipe.send_bytes(b"a")
+    print(pipe.poll(0), flush=True)
+    tasks.put(b"b")
+    reply = pipe.recv()
+    pipe.close()
+    process.join()
+    print(reply, process.exitcode)
+""")
+    expected = run_plainly(cli)
+    assert expected.endswith("b'ab' 3\n") and run(cli) == (expected, "")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("way", ["restore", "rebuild"])
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_persistent_loader_workers_keep_the_state_of_their_data_set(cli, method, way):
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), REITOS_CONTINUE=way)
+    assert_continues_exactly(cli, f"METHOD = {method!r}{programs.LOADER}")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", programs.VECTOR_ENVIRONMENTS)
+def test_vector_environments_continue_exactly(cli, name):
+    [libraries] = (REPO / "build/venv-libraries/lib").glob("*/site-packages")
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{libraries}")
+    assert_continues_exactly(cli, programs.VECTOR_ENVIRONMENTS[name])
