@@ -403,6 +403,7 @@ TEXTS = {
     "local-variable": "a local variable of the cell",
     "locals-unsaved": "Local variables that could not be saved: {names}.",
     "loop-keeps-items": "This outer loop keeps the items that it has started with.",
+    "loop-not-reentered": "its loop runs in a generator or a constructor",
     "loops-not-restored": "the state of its loops could not be restored ({why})",
     "magic-line-changed": "the line of the magic in which it was saved has changed",
     "managed-memory-lost": "Tensors in managed memory, such as a paged optimizer's, were restored to ordinary memory ({why}). A GPU cannot access them.",

@@ -7,7 +7,9 @@ is built as in a restore (state/objects/load.py), but around the live partners o
 from __future__ import annotations
 
 import contextlib
+import dis
 import gc
+import inspect
 import os
 import pathlib
 import sys
@@ -24,7 +26,15 @@ from reitos.state.objects.load import Context
 
 RECURSION_LIMIT = 50_000  # the walk takes a few calls for each link of a chain
 
-_spared: list[object] = []  # fresh objects that were replaced, and would remove a folder if they were freed
+HANDLERS = {"SETUP_FINALLY", "SETUP_WITH", "PUSH_EXC_INFO"}  # instructions of `try` and `with` blocks
+
+_spared: list[object] = []  # replaced objects that would close or remove what is still in use, if they were freed
+
+
+def _cleans_up(generator: Any) -> bool:
+    """Returns whether closing a generator may run some of its code."""
+    is_suspended = inspect.getgeneratorstate(generator) == inspect.GEN_SUSPENDED
+    return is_suspended and any(each.opname in HANDLERS for each in dis.get_instructions(generator.gi_code))
 
 
 @contextlib.contextmanager
@@ -54,6 +64,7 @@ class Loader:
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
         """Surrounds the calls of value() and slot(). At its end, all pairs are written."""
+        _spared.extend(filter(_cleans_up, self._pairing.generators))
         with _deeply():
             yield
             for pair in list(self._pairing.pairs.values()):

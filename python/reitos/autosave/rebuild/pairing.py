@@ -7,6 +7,7 @@ most one pair. A saved object without a partner was created by the loop. Nothing
 from __future__ import annotations
 
 import collections
+import types
 from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
@@ -44,6 +45,7 @@ class Pairing:
         self.pairs: dict[int, Pair] = {}  # by id() of the saved object; the live ones keep their identity
         self.kept: dict[int, Path] = {}  # by id(): saved objects in whose place a library keeps what it has
         self.gaps: list[Path] = []  # where fresh objects stand for gaps
+        self.generators: list[Any] = []  # the fresh ones that saved ones replace
         self.memories = Memories(self.saved.owners)
         self._taken = set(self.saved.named)  # id() of the live objects that cannot have another partner
         self._seen: dict[int, object] = {}  # by id(): the saved objects whose parts were queued
@@ -85,8 +87,10 @@ class Pairing:
         if pair.keeps_identity:
             self.pairs[id(saved)] = pair
             self._taken.add(id(live))
-            if isinstance(saved, Gap):
+            if isinstance(saved, Gap) and type(live) is not types.GeneratorType:  # a running one loses nothing
                 self.gaps.append(path)
+        elif type(live) is types.GeneratorType:
+            self.generators.append(live)
         for step, part, partner in pair.parts():
             inner = Path(path, step, pair.is_in_library)
             if isinstance(step, Key) and partner is step:

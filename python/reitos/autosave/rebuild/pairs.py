@@ -132,7 +132,7 @@ class Attributes(Pair):
         self.is_library = is_library_class(type(live))
         self._fields = fields
         self._cls = cls
-        self._is_whole = not self.is_library and not isinstance(saved, Gap)
+        self._is_whole = not self.is_library and not isinstance(saved, (Gap, Call))  # a reducer may omit some
         if gaps.is_plumbing(live):
             self._fields = gaps.select_payload(live, dict(fields))
             self._is_whole = False

@@ -19,11 +19,13 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from reitos.autosave import NotResumable
+from reitos.autosave.obstacles import LOOPS
 from reitos.autosave.rebuild import ways, workers
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name, is_a, lookup
+from reitos.state.common.restored import RUNNING_CELL
 from reitos.state.objects import placeholders
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
@@ -37,7 +39,7 @@ if TYPE_CHECKING:
 
 UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
-BLOCKED_MAX_S = 10  # or one interval: how long the cell looks for a loop that can be re-entered
+BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 NAMES_MAX = 20
 
 
@@ -87,7 +89,7 @@ class Rebuilding:
         cell.schedule.restart_interval()
         cell.execution.gaps = gaps
         self.keeps_gaps |= bool(gaps and gaps.kinds)
-        if gaps and has_code(gaps.why, NOT_REENTERED_CODES):
+        if gaps and code_of(gaps.why) == "loop-not-reentered":
             self._not_reentered = gaps.why
             cell.code.passes_any_call = True
         self.loaded.emit()
@@ -109,11 +111,10 @@ class Rebuilding:
             self._blocked_since = None
             return False
         self._blocked_since = self._blocked_since or now
-        patience = 0 if cell.schedule.urgent else min(BLOCKED_MAX_S, cell.schedule.interval)
+        patience = 0 if cell.schedule.urgent else min(BLOCKED_MAX_S, cell.schedule.interval / 2)
         if cell.code.passes_any_call or now - self._blocked_since < patience:
             return False
-        assert obstacle is not None
-        self._not_reentered = obstacle
+        self._not_reentered = message("loop-not-reentered")
         cell.code.passes_any_call = True
         return True
 
@@ -164,9 +165,10 @@ class Rebuilding:
         reached = list(needs.list_gaps())
         if any(_has_position(gap.trail[-1]) for _, gap in reached):
             return None
-        classes = [(name, class_name(type(gap.trail[-1]))) for name, gap in reached]
-        names = dict.fromkeys(f"{name} ({kind[1].rpartition('.')[2]})" for name, kind in classes)
-        kinds = {".".join(map(str, kind)) for _, kind in classes}
+        classes = [(name, type(gap.trail[-1])) for name, gap in reached]
+        names = dict.fromkeys(f"{name if name != RUNNING_CELL else LOOPS} ({class_name(kind)[1]})"
+                              for name, kind in classes if kind is not types.GeneratorType)
+        kinds = {".".join(map(str, class_name(kind))) for _, kind in classes}
         return Gaps(why, tuple(names)[:NAMES_MAX], tuple(sorted(kinds)))
 
     @property

@@ -147,6 +147,10 @@ class Comparison:
             return False
         return self._find_volatile().names.isdisjoint(probe.words)
 
+    def is_decisive(self, difference: Difference) -> bool:
+        """Returns False for a number beside changing weights, which may be a time that was not recognized."""
+        return difference.probe.role not in (probes.CARRIED, probes.OTHER) or not self._trained_roles
+
     def _pair_values(self, old: Step, new: Step) -> list[Difference]:
         series = self._witness.series[old.series]
         pairs = [Difference(series.probes[index], series.baseline[index], old.values[index], new.values[index])

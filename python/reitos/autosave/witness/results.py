@@ -71,13 +71,13 @@ class Results(NamedTuple):
             return Verification(CLOSE, text, place.steps)
         return Verification(VERIFIED, message("witness-verified", matched=matched), place.steps)
 
-    def of_difference(self, difference: Difference, place: Place) -> Verification:
+    def of_difference(self, difference: Difference, place: Place, is_decisive: bool) -> Verification:
         step = place.describe()
         if self.has_changes:
             text = message("witness-changed", step=step, difference=_describe(difference))
             return Verification(NOT_VERIFIED, text, place.steps)
         text = message("witness-differs", step=step, difference=_describe(difference))
-        return Verification(DIFFERS, text, place.steps)
+        return Verification(DIFFERS, text, place.steps, is_decisive=is_decisive)
 
     def of_damage(self, name: str, loss: float, worst: float, place: Place) -> Verification:
         text = message("witness-damage", step=place.describe(), name=name, new=f"{loss:.4g}",
@@ -86,4 +86,4 @@ class Results(NamedTuple):
 
     def of_error(self, error: BaseException, passes: int) -> Verification:
         text = message("witness-raised", number=passes + 1, error=class_name(type(error))[1])
-        return Verification(DIFFERS, text, passes, has_stopped=True)
+        return Verification(DIFFERS, text, passes, has_stopped=True, is_decisive=True)

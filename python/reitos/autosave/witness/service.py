@@ -110,7 +110,7 @@ class Witnessing:
     def report(self, result: Verification, is_shown: bool) -> None:
         """Stores a result and shows it. Ranks show a difference at once, and otherwise the worst of all."""
         cell = self._cell
-        if result.state == DIFFERS:
+        if result.is_decisive:
             self.differed.emit(result)
         cell.execution.verification = result
         self._saver.status_changed.emit()

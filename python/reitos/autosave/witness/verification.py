@@ -23,6 +23,7 @@ class Verification(NamedTuple):
     text: str
     steps: int = 0
     has_stopped: bool = False  # the difference was damage, so the run has stopped
+    is_decisive: bool = False  # the training itself differs, and not only a number beside it; not stored
 
     def to_record(self) -> dict[str, Any]:
         """Returns the field `verification` of a run's status and of its savepoints."""

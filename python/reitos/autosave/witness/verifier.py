@@ -18,12 +18,13 @@ from __future__ import annotations
 
 import collections
 import os
+import textwrap
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from reitos import _state
-from reitos.autosave import progress, watcher
+from reitos.autosave import call_stack, progress, watcher
 from reitos.autosave.call_stack import Level
 from reitos.autosave.witness import observation, places, steps, storage, volatile
 from reitos.autosave.witness.comparison import Comparison, LossWatch
@@ -83,6 +84,7 @@ class Verifier:
         self._comparison = Comparison(self._witness, lambda: volatile.find(self._list_sources()))
         self._losses = LossWatch(self._witness)
         self._results = Results(has_changes=False)
+        self._library_texts: list[str] = []  # of the functions that run at the compared step
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
@@ -114,6 +116,7 @@ class Verifier:
             yield python
             if source.lstrip().startswith("%%"):  # the body of a magic has become a string
                 yield cell.host.to_python(source.lstrip().partition("\n")[2])
+        yield from map(textwrap.dedent, self._library_texts)
         for name in sorted(own_modules):
             yield from (text.decode(errors="replace") for text in modules.known_texts(name)[-1:])
 
@@ -269,6 +272,8 @@ class Verifier:
         if not observation.await_devices():
             return
         series = self._witness.series[old.series]
+        self._library_texts = [level.definition.text for level in levels
+                               if level.definition and call_stack.is_toolkit(level.frame)]
         with saving_quietly():
             new = Step(old.series, old.passes, places.position_of(levels), 0,
                        observation.read_values(levels, series.probes, old.values),
@@ -279,7 +284,8 @@ class Verifier:
         had_differed = self._comparison.first_difference is not None
         self._comparison.add(old, new)
         if not had_differed and (difference := self._comparison.first_difference):
-            self._publish(self._results.of_difference(difference, self._place))
+            self._publish(self._results.of_difference(difference, self._place,
+                                                      self._comparison.is_decisive(difference)))
         self._watch_loss(new.loss, levels)
 
     def _count_steps(self) -> int:
