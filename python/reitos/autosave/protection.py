@@ -116,7 +116,9 @@ class Protection:
         execution = self._execution
         gaps, why = execution.gaps, self._cell.rebuilding.reason
         if gaps:
-            why = message("gaps-named", why=gaps.why, names=abridged(list(gaps.names))) if gaps.names[1:] else gaps.why
+            why = gaps.why
+            if len(gaps.names) > 1:
+                why = message("gaps-named", why=why, names=abridged(list(gaps.names)))
             execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
             if not self._cell.rebuilding.reason:
                 self._warn_once("gaps", execution.loaded.describe())

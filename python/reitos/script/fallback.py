@@ -1,10 +1,11 @@
 """Lets a command run although its savepoint does not load.
 
 The normal path: Run calls watch() before it loads, and finish() follows before any file changes. A load that
-raises an exception or crashes in between replaces the program with execve(), so nothing of it remains. The
-next program tries the other way of continuing (autosave/rebuild/ways.py), and the one after it the previous
+raises an exception or crashes in between replaces the program with execve(), so nothing of it remains. The next
+program tries the other way of continuing (autosave/rebuild/ways.py), and the one after it the previous
 savepoint. The last starts from the first line, with the files as the last attempt left them. A run that has
-loaded, but differs from its witness, is replaced in the same way. A rank that fails says so in the launcher's store, and the others follow.
+loaded, but differs from its witness, is replaced in the same way. A rank that fails says so in the launcher's
+store, and the others follow.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.

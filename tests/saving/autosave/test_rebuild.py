@@ -1,4 +1,4 @@
-"""A script that cannot be restored runs its set-up again, and goes on with the saved contents in its objects."""
+"""A script that cannot be restored runs its set-up again, and its objects get the saved contents."""
 
 import signal
 import subprocess
@@ -142,7 +142,8 @@ def run_plainly(cli):
     folder = cli.home / "plain"
     folder.mkdir()
     (folder / "undisturbed").touch()
-    done = subprocess.run([PYTHON, cli.work / "train.py"], cwd=folder, capture_output=True, text=True, check=True)
+    done = subprocess.run([PYTHON, cli.work / "train.py"], cwd=folder, capture_output=True, text=True,
+                          check=True)
     return results(done.stdout)
 
 
@@ -207,9 +208,10 @@ def test_saved_values_win_over_an_unseeded_set_up(cli):
 
 
 FAILURES = {
-    "raises": ("if is_continued() and first_try(): raise OSError('no data')", "the set-up raised OSError: no data"),
+    "raises": ("if is_continued() and first_try(): raise OSError('no data')",
+               "the set-up raised OSError: no data"),
     "exits": ("if is_continued() and first_try(): sys.exit(0)", "ended before it came to the savepoint's loop"),
-    "goes another way": ("skips = is_continued() and first_try()", "went another way than before, at train.py:"),
+    "goes another way": ("skips = is_continued() and first_try()", "another way than before, at train.py:"),
     "lacks the object": ("if is_continued() and first_try(): model.steps = None",
                          "has not made what model.steps needs"),
 }

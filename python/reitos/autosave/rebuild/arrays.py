@@ -1,8 +1,8 @@
 """The pairs of NumPy arrays and PyTorch tensors. Their saved bytes are copied into the memory that they have.
 
 Arrays, tensors and storages are windows onto memory, which several may share. So each saved block of memory is
-paired with one live block of the same size, and is copied once. A window keeps its identity if it shows the same
-part of that block. A saved window without a partner is made over the live block.
+paired with one live block of the same size, and is copied once. A window keeps its identity if it shows the
+same part of that block. A saved window without a partner is made over the live block.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Memories:
 
     def __init__(self, owners: dict[int, Node]) -> None:
         self._owners = owners
-        self._blocks: dict[int, tuple[Any, Any]] = {}  # by id() of the saved block: its bytes, and the live ones
+        self._blocks: dict[int, tuple[Any, Any]] = {}  # by id() of the saved one: the bytes of both
         self._addresses: set[int] = set()  # of the live blocks
         self._written: set[int] = set()
         self.storages: set[int] = set()  # the live ones that have a partner, by their native address
@@ -116,7 +116,9 @@ class Array(Pair):
 
 
 def match_array(saved: Any, live: Any, memories: Memories) -> Pair | None:
-    if not is_array(live) or (saved.dtype, saved.shape, saved.strides) != (live.dtype, live.shape, live.strides):
+    if not is_array(live) or saved.dtype != live.dtype:
+        return None
+    if (saved.shape, saved.strides) != (live.shape, live.strides):
         return None
     if not memories.pair(saved, _block_of(live), _address_of(live)):
         return None
@@ -206,7 +208,7 @@ class TensorState(Pair):
 
 
 class Tensor(TensorState):
-    """A strided tensor. If the loop has pointed it at other memory, as with `.data =`, it is pointed there too."""
+    """A strided tensor. It follows the saved one to other memory, as after an assignment to `.data`."""
 
     def parts(self) -> Iterator[Part]:
         if is_made(self.saved.args[0], "tensor") and self.live._is_view():
@@ -218,7 +220,8 @@ class Tensor(TensorState):
         _, dtype, size, stride, offset, flags, *_ = self.saved.args
         live = self.live
         storage = builder.value(_storage_node(self.saved))
-        is_in_place = storage._cdata == tensors.storage_of(live)._cdata or not (storage.nbytes() or live.numel())
+        is_empty = not storage.nbytes() and not live.numel()
+        is_in_place = is_empty or storage._cdata == tensors.storage_of(live)._cdata
         window = live.dtype, tuple(live.size()), live.stride(), live.storage_offset()
         if not is_in_place or window != (dtype, size, stride, offset):
             live.data = tensors.make_tensor(storage, dtype, size, stride, offset, flags, None, None)

@@ -1,11 +1,11 @@
 """One attempt to continue a cell or script by rebuilding.
 
-begin() runs before the program's first line. It checks that nothing has changed, as far as that is known without
-running anything, and starts to follow the program. The follower then calls arrive() at the savepoint's loops.
-That pairs the objects, and if the set-up is complete, loads the savepoint and returns the files.
+begin() runs before the program's first line. It checks that nothing has changed, as far as that is known
+without running anything, and starts to follow the program. The follower then calls arrive() at the savepoint's
+loops. That pairs the objects, and if the set-up is complete, loads the savepoint and returns the files.
 
-Until then the cell takes no savepoints. A failure of begin() raises NotResumable, as one of a restore does. A later
-one goes to `cell.rebuilding.give_up`, which does not return.
+Until then the cell takes no savepoints. A failure of begin() raises NotResumable, as one of a restore does. A
+later one goes to `cell.rebuilding.give_up`, which does not return.
 """
 
 from __future__ import annotations
@@ -178,7 +178,8 @@ class Attempt:
             self._follower.start()
         if not step.reentries:
             return body.root.body
-        return copies.add_branches(step, body, self._constants.placeholder(self._follower.copies.add_top_level()))
+        entry = self._follower.copies.add_top_level()
+        return copies.add_branches(step, body, self._constants.placeholder(entry))
 
     # ---- during the set-up ----
 
@@ -236,7 +237,7 @@ class Attempt:
         process = ProcessState(saved, namespace, cell.host.ipython)
 
         pairing = Pairing(saved)
-        frames.add_to(pairing, [f"{step.code.co_name}()" if step.code else "the top level" for step in self._steps])
+        frames.add_to(pairing, [step.describe() for step in self._steps])
         for name, value in variables.items():
             pairing.add(value, namespace.get(name, ABSENT), name, name not in running["frames"]["needs"])
         process.add_to(pairing)
@@ -247,7 +248,7 @@ class Attempt:
 
         loader = Loader(pairing, namespace)
         with loader.loading():
-            values = {name: loader.slot(value, namespace.get(name, ABSENT)) for name, value in variables.items()}
+            values = {name: loader.slot(variables[name], namespace.get(name, ABSENT)) for name in variables}
             process.load(loader)
             position = frames.load(loader)
         namespace.update((name, value) for name, value in values.items() if value is not ABSENT)

@@ -65,7 +65,8 @@ def add_branches(step: Step, body: Body, entry: str) -> list[ast.stmt]:
         assert isinstance(node, ast.stmt) and isinstance(new, ast.stmt)
         remainder = Remainder(body, step.point, entry, within=node)
         test = ast.UnaryOp(ast.Not(), remainder.call("reach", ast.Constant(number_of(node))))
-        located(test, replaced(node, end_lineno=node.lineno, end_col_offset=node.col_offset))  # not its last line
+        # A call is reported at its last line, which would look like another route.
+        located(test, replaced(node, end_lineno=node.lineno, end_col_offset=node.col_offset))
         return located(ast.If(test, [new], remainder.statements), node)
 
     root = rewrite(*body.paths[step.point[1]])

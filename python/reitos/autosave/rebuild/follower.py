@@ -1,12 +1,12 @@
 """Follows a running program along the savepoint's route, and offers each stop as the end of the set-up.
 
-The main thread is traced. A frame is the route's next step if it has that step's source, and the frame before it
-waits in the saved call. Only those frames report their lines. In the header of a `for` loop they report each
+The main thread is traced. A frame is the route's next step if it has that step's source, and the frame before
+it waits in the saved call. Only those frames report their lines. In the header of a `for` loop they report each
 instruction, which finds the moment at which the iterator exists and has given no item.
 
-The program has left the route if such a frame returns, comes to a line beyond the saved one or in another branch,
-or starts a second iteration of a loop that it was to pass. The set-up then ends at once, so that it cannot turn
-into a whole training without savepoints.
+The program has left the route if such a frame returns, comes to a line beyond the saved one or in another
+branch, or starts a second iteration of a loop that it was to pass. The set-up then ends at once, so that it
+cannot turn into a whole training without savepoints.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Destination(Protocol):
     def arrive(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
         """Loads the savepoint if the set-up is complete, and returns whether it did. It must at the last stop.
 
-        `stop` is None at the savepoint's own boundary. Otherwise the last level is about to start that statement.
+        `stop` is None at the savepoint's own boundary. Otherwise the last level is about to start it.
         """
 
     def find_progress(self, step: Step, loop: ast.For) -> int | None:
@@ -66,7 +66,7 @@ class _Watcher(Watcher):
 
 
 class Follower:
-    """For the main thread. The first `steps` are those of the top level, and get their bodies from the caller."""
+    """For the main thread. The caller gives the steps of the top level their bodies."""
 
     def __init__(self, steps: list[Step], code: CellCode, destination: Destination) -> None:
         self._steps = steps
@@ -203,7 +203,7 @@ class Follower:
         return bool(ahead) and number_of(ahead[0]) == number and self._offer(ahead[0])
 
     def _enter_loop(self, visit: Visit, loop: ast.stmt) -> None:
-        """Ends the set-up in the savepoint's own loop, or lets it go on in an outer one, with the saved item."""
+        """Ends the set-up in the savepoint's own loop, or lets it pass an outer one with the saved item."""
         frame = visit.level.frame
         if loop is visit.step.own_loop:
             self._offer(None)

@@ -107,7 +107,7 @@ class Frames:
         return cast(Position, {**rest, "top_levels": self._loaded[:count], "functions": self._loaded[count:]})
 
     def write(self) -> reentry.Entry | None:
-        """Writes the running frames. Returns the entry through which the last one re-enters the rest, if any."""
+        """Writes the running frames. Returns the entry through which the last re-enters the rest, if any."""
         for level, stack, loaded in zip(self._levels, self._stacks, self._loaded, strict=False):
             if level.definition:
                 write_variables(level.frame, {**loaded["cells"], **loaded["variables"]})

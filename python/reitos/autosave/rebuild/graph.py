@@ -137,9 +137,9 @@ def children_of(value: Any) -> Iterable[object]:
     if kind is dict:
         return *value, *value.values()
     if kind in (list, tuple, set, frozenset):
-        return value  # type: ignore[no-any-return]
+        return value
     if issubclass(kind, Node):
-        return value.children()  # type: ignore[no-any-return]
+        return value.children()
     return ()
 
 

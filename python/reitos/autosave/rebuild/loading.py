@@ -1,7 +1,7 @@
 """Writes a saved graph into the live objects that it is paired with, and builds the objects without a partner.
 
-The order is the decoder's: depth first, so that an object's parts are whole before its reducer runs. A new object
-is built as in a restore (state/objects/load.py), but around the live partners of its parts.
+The order is the decoder's: depth first, so that an object's parts are whole before its reducer runs. A new
+object is built as in a restore (state/objects/load.py), but around the live partners of its parts.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import inspect
 import os
 import pathlib
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from reitos.autosave.rebuild import arrays
@@ -28,7 +28,7 @@ RECURSION_LIMIT = 50_000  # the walk takes a few calls for each link of a chain
 
 HANDLERS = {"SETUP_FINALLY", "SETUP_WITH", "PUSH_EXC_INFO"}  # instructions of `try` and `with` blocks
 
-_spared: list[object] = []  # replaced objects that would close or remove what is still in use, if they were freed
+_spared: list[object] = []  # replaced objects whose end would close or remove what is still in use
 
 
 def _cleans_up(generator: Any) -> bool:
@@ -154,6 +154,8 @@ class Loader:
     def _build(self, node: Node, is_copy: bool) -> Any:
         if isinstance(node, Gap):
             return self._note(node, substitutes.Lost(node.path, node.why))
+        function: Callable[..., Any]
+        args: tuple[Any, ...]
         if isinstance(node, Instance):
             function, args = object.__new__, (self.value(node.cls),)
         elif isinstance(node, Call):

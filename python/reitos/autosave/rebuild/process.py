@@ -1,7 +1,7 @@
 """Loads what a savepoint has outside its variables: modules' state, random generators and modes.
 
-The set-up has installed its own handlers, hooks, registrations and options, so these stay. Objects that they share
-with the variables are written all the same.
+The set-up has installed its own handlers, hooks, registrations and options, so these stay. Objects that they
+share with the variables are written all the same.
 """
 
 from __future__ import annotations

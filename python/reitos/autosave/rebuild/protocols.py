@@ -1,12 +1,12 @@
 """Chooses the kind of pair for a saved and a live object, and has those of objects whose state is native.
 
-| The saved object                               | What happens to the live one                                 |
-| Has attributes, items or a closure             | It is written in place (pairs.py)                            |
-| An array, a tensor or shared memory            | Its memory is written (arrays.py)                            |
-| A gap, or the process's plumbing               | It stays, and gets only the attributes that are the program's |
-| A random generator, a variable of TensorFlow   | It imports the state of a copy, through its own protocol     |
-| Has a reducer that only fills an empty object  | It is filled in the same way                                 |
-| Anything else, such as an iterator             | It is replaced, and only their parts are paired              |
+| The saved object                              | The live one                                     |
+| Has attributes, items or a closure            | Is written in place (pairs.py)                   |
+| An array, a tensor or shared memory           | Has its memory written (arrays.py)               |
+| A gap, or the process's plumbing              | Stays, and gets only the program's attributes    |
+| A random generator, a variable of TensorFlow  | Imports the state of a copy, by its own protocol |
+| Has a reducer that only fills an empty object | Is filled in the same way                        |
+| Anything else, such as an iterator            | Is replaced, and only their parts are paired     |
 """
 
 from __future__ import annotations
@@ -100,7 +100,8 @@ def _match_random(saved: Call, live: Any) -> Pair | None:
     if maker == "__generator_ctor" and type(live) is numpy_random.Generator:
         if isinstance(saved.args[0], Node):
             return BitSource(saved, live)
-        return Imported(saved, live, lambda live, copy: live.bit_generator.__setstate__(copy.bit_generator.state))
+        return Imported(saved, live, lambda live, copy: setattr(live.bit_generator, "state",
+                                                                copy.bit_generator.state))
     if maker == "__randomstate_ctor" and type(live) is numpy_random.RandomState:
         return Imported(saved, live, lambda live, copy: live.set_state(copy.get_state(legacy=False)))
     if maker == "__bit_generator_ctor" and saved.args[0] in (type(live), type(live).__name__):
@@ -151,7 +152,7 @@ def _match_collection(saved: Call, live: Any) -> Pair | None:
 
 
 def _is_empty_constructor(saved: Call, live: Any) -> bool:
-    """Returns whether the call makes what the live object was before it got its state. Its class is Python's."""
+    """Returns whether the call only makes an empty object like the live one, whose class is in Python."""
     if solid_base(type(live)) is not object or saved.items or saved.pairs:
         return False
     if any(saved.function is function for function in NEW_OBJECT):
@@ -163,7 +164,9 @@ def _is_empty_constructor(saved: Call, live: Any) -> bool:
     if not has_reducer or saved.state is None or not pairs.has_only_atoms(saved.args):
         return False
     fresh = _reduce(live)
-    return len(fresh) > 2 and fresh[0] is saved.function and pairs.has_only_atoms(fresh[1]) and fresh[1] == saved.args
+    if len(fresh) < 3 or fresh[0] is not saved.function:
+        return False
+    return pairs.has_only_atoms(fresh[1]) and bool(fresh[1] == saved.args)
 
 
 def _reduce(live: Any) -> tuple[Any, ...]:
@@ -219,7 +222,7 @@ def _argument_parts(saved: Call, live: Any) -> Iterator[Part]:
     elif saved.function is getattr and type(live) is types.BuiltinMethodType:
         yield ".__self__", saved.args[0], live.__self__
     elif saved.function is iter and type(live) in (type(iter([0])), type(iter((0,)))):
-        yield from pairs.item_parts(saved.args, live.__reduce__()[1])  # type: ignore[attr-defined]
+        yield from pairs.item_parts(saved.args, live.__reduce__()[1])
     else:
         yield from _state_parts(saved, live)
 

@@ -1,7 +1,7 @@
 """The frames of a savepoint as a route through the program, and the places on it where the set-up may end.
 
-A *stop* is a loop that was running at the savepoint, or a statement with such a comprehension. The program comes
-to the stops from the outermost. It passes one if the set-up has not made all that is needed, as in
+A *stop* is a loop that was running at the savepoint, or a statement with such a comprehension. The program
+comes to the stops from the outermost. It passes one if the set-up has not made all that is needed, as in
 
     for fold in range(5):          # passed, with the saved fold
         model = build()
@@ -23,9 +23,9 @@ from reitos.state.frames.syntax import BEFORE, NEXT_ITEM, Body, Point, number_of
 
 
 def _lines_of(node: ast.AST) -> range:
-    first = getattr(node, "pattern", node)  # a `case` clause has no position of its own
+    first: Any = getattr(node, "pattern", node)  # a `case` clause has no position of its own
     last = node.body[-1] if isinstance(node, ast.match_case) else node
-    return range(first.lineno, (getattr(last, "end_lineno", None) or first.lineno) + 1)  # type: ignore[attr-defined]
+    return range(first.lineno, (getattr(last, "end_lineno", None) or first.lineno) + 1)
 
 
 def _list_missed(parent: ast.AST, child: ast.AST) -> list[ast.AST]:
@@ -97,6 +97,9 @@ class Step:
             if isinstance(parent, (ast.For, ast.With)) and child in parent.body:
                 index += len(parent.items) if isinstance(parent, ast.With) else 1
         return self.stack[index]
+
+    def describe(self) -> str:
+        return f"{self.code.co_name}()" if self.code else "the top level"
 
     def is_call_line(self, line: int) -> bool:
         """Returns whether the statement with the saved call starts on this line."""

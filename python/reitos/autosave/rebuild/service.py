@@ -1,9 +1,9 @@
 """Decides whether a running cell's savepoints keep gaps, and holds them back while its set-up runs again.
 
 A savepoint is first encoded for restoring. If that lacks an object, the cell saves again with gaps, and does so
-until the object is gone. Gaps do not help if the object is an iterator, because a fresh one would start over, or
-if a needed variable is missing all the same. The obstacle is then reported, and that boundary is not tried again
-with gaps.
+until the object is gone. Gaps do not help if the object is an iterator, because a fresh one would start over,
+or if a needed variable is missing all the same. The obstacle is then reported, and that boundary is not tried
+again with gaps.
 
 A loop below a running generator or a constructor cannot be re-entered. Its boundaries count once the cell has
 found no other for a while, and such a savepoint can only be rebuilt too.
@@ -119,7 +119,7 @@ class Rebuilding:
         return True
 
     def capture_workers(self) -> workers.SavedWorkers | None:
-        """Returns the state of the program's workers, if the savepoint keeps gaps. review() reports a failure."""
+        """Returns the state of the workers, if the savepoint keeps gaps. review() reports a failure."""
         self._worker_obstacle = None
         try:
             return workers.capture() if self.keeps_gaps else None

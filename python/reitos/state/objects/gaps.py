@@ -39,14 +39,15 @@ def _find_plumbing_base(kind: type) -> type | None:
 
 
 def is_plumbing(value: object) -> bool:
-    kind = type(value)
-    return type(kind).__hash__ is type.__hash__ and _find_plumbing_base(kind) is not None
+    kind: Any = type(value)
+    return lookup(type(kind), "__hash__") is lookup(type, "__hash__") and _find_plumbing_base(kind) is not None
 
 
 def select_payload(value: object, held: dict[str, Any]) -> dict[str, Any]:
     """Returns those of a plumbing object's attributes that are the program's, such as a subclass's counters."""
-    is_derived = not _is_plumbing_class(type(value))
-    is_log = class_name(_find_plumbing_base(type(value)) or object)[0].startswith("logging")
+    kind: Any = type(value)
+    is_derived = not _is_plumbing_class(kind)
+    is_log = class_name(_find_plumbing_base(kind) or object)[0].startswith("logging")
     return {name: part for name, part in held.items()
             if name in PAYLOAD or (is_derived and not is_log and not name.startswith("_"))}
 
