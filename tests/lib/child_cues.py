@@ -46,17 +46,24 @@ def _read_stop(number):
     return stop if int(step) == number else None
 
 
+def _barrier(cell, topic):
+    if "torch.distributed" in sys.modules:
+        sys.modules["torch.distributed"].barrier()
+    else:
+        cell.ranks._meeting.exchange(topic, True, 600)
+
+
 def step(rank, number):
     """Call it on all ranks, in each step. They save after every third."""
     os.write(1, f"step {number} of rank {rank}\n".encode())
     of_earlier_release = sys.modules.get("reitos.kernel.kernel")
     keeper = getattr(sys.modules.get("reitos.kernel.current", of_earlier_release), "keeper", None)
-    cell, barrier = keeper and keeper.autosave.running, sys.modules["torch.distributed"].barrier
+    cell = keeper and keeper.autosave.running
     if not cell or not cell.ranks:
         return
     keeper.queue.wait_until_durable(keeper.queue.seq, 60)
     stop = _read_stop(number)
-    barrier()
+    _barrier(cell, f"before {number}")
     if stop and rank == 1:
         os.unlink(".cache/stop")
         _send(*stop)
@@ -66,6 +73,8 @@ def step(rank, number):
         cell.schedule.requested = True
         _wait(lambda: cell.ranks._is_open or cell.ranks._obstacle)
         cell.schedule.requested = False
-        barrier()
+        _barrier(cell, f"after {number}")
+    elif not cell.ranks._is_open:  # the witness has the trace function
+        return
     cell._boundaries.stop()  # the timer has given the launcher's frames the patience of a library
     cell.watch(library_ready_at=0)

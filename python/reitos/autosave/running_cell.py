@@ -125,6 +125,15 @@ class Ranks(Protocol):
     def part(self, is_resumable: bool) -> bool:
         """Reports this rank's save to the others. Returns whether all have taken an exact savepoint."""
 
+    def prepare_repeat(self) -> None:
+        """Lets this rank save once more in the same round. It replaces part()."""
+
+    def require_set_up(self, library: str) -> bool:
+        """Records that only the set-up can make a library's state. Returns False if the job is not rebuilt."""
+
+    def agree_to_load(self, is_last: bool) -> bool:
+        """Returns whether all ranks end their set-up here. If not, raises NotResumable at the last loop."""
+
     def can_save(self) -> bool:
         """Returns whether all ranks may still take a savepoint."""
 
@@ -559,14 +568,14 @@ class RunningCell:
             self.witness.after_savepoint(levels)
 
     def _save_at_loop(self, frames: Position, levels: list[Level], where: str) -> bool:
-        """Saves, and does so again with gaps if that helps. Ranks leave that to their next round."""
+        """Saves, and does so again with gaps if that helps."""
         find_obstacle = functools.partial(self._find_obstacle, frames, levels)
         is_resumable = self._save(frames, where, find_obstacle)
         if not self.rebuilding.wants_repeat:
             return is_resumable
         self.rebuilding.prepare_repeat()
         if self.ranks:
-            return is_resumable
+            self.ranks.prepare_repeat()
         self.execution.note_boundary(levels, self.notices.log)
         self.durability.approach(outermost_loop(levels), False)
         return self._save(frames, where, find_obstacle)
@@ -812,7 +821,10 @@ class RunningCell:
         self.durability.review_successor(record)
         is_complete = False
         try:
-            is_complete = self.ranks.part(record.resumable) if self.ranks else True
+            if self.ranks is None:
+                is_complete = True
+            elif not self.rebuilding.wants_repeat:
+                is_complete = self.ranks.part(record.resumable)
         finally:
             self.durability.after_save(record, started, is_complete)
         if self._exit is not None and (record.resumable or not self.is_in_loop()):

@@ -11,7 +11,8 @@ The new run's file records the *kept* run, whose savepoints stay until the new o
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
 
 Two kinds of process cannot replace themselves: one that is killed, as for lack of memory, and a rank that
-torch.multiprocessing has started. They leave a record in the run file, and a later attempt falls back.
+torch.multiprocessing has started or that uses MPI. They leave a record in the run file, and a later attempt
+falls back.
 
 A refusal that the user can answer is no failure, and nor is a store that does not answer in time. With --from,
 --dry-run or REITOS_CONTINUE=kept, and on a return from the queue, any failure remains a refusal.
@@ -22,6 +23,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import sys
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
@@ -43,6 +45,7 @@ VARIABLE = "REITOS_LOAD_FAILURES"  # Failures, as JSON
 SAVEPOINTS_TRIED = 2  # a run keeps so many
 KILLS_MAX = 3  # in a row, while loading; a single one is more likely a preemption
 POLL_S = 0.2
+LOST_RANK = re.compile(r"gloo|nccl|torch\.distributed\.Dist|by peer", re.IGNORECASE)  # another rank has ended
 RESTORE, REBUILD = "restore", "rebuild"  # as in continue_options.py, which needs the extension
 
 
@@ -200,6 +203,11 @@ class Fallback:
         if meeting:
             self._keeper.host.timer.call_soon(self._poll)
 
+    def stay_in_process(self) -> None:
+        """Leaves a failure to the next attempt, because the set-up does what a process can do only once."""
+        self.origin = None
+        origins.cancel_restart()
+
     def count_load(self) -> None:
         """Records that a load starts, so that a later attempt knows if it was killed."""
         if self._is_watching:
@@ -219,6 +227,9 @@ class Fallback:
         """Replaces the program, or raises Refused. Returns only if the failure is to remain a refusal."""
         if not self._is_watching:
             return
+        why = self._tell_other_ranks(why)
+        if self.origin is None and self._meeting and self._ways[:1] == [REBUILD] and LOST_RANK.search(why):
+            return  # that says nothing about the savepoint, so the next attempt tries it again
         if self.origin is None and self._ways == [RESTORE, REBUILD]:
             self._update(restore_failure=to_record(message("restoring-fails", why=why)))
             raise Refused(message("next-attempt-rebuilds", why=why))
@@ -227,6 +238,15 @@ class Fallback:
             raise Refused(message("next-attempt-starts-plainly", why=why))
         self._prepare(why)
         origins.restart_as_prepared()
+
+    def _tell_other_ranks(self, why: str) -> str:
+        """Returns the failure of the first rank. The others fail too once they lose their connections to it."""
+        if self._meeting is None:
+            return why
+        try:
+            return from_record(self._meeting.raise_alarm(to_record(why)))
+        except OSError:  # the others have lost the store too
+            return why
 
     def _prepare(self, why: str) -> None:
         """Prepares the program that follows if the present way fails to load."""
@@ -248,17 +268,20 @@ class Fallback:
         """Replaces a program whose repeated steps differ, unless nothing better is left. `text` says how.
 
         A restored run is rebuilt, and returns to restoring if that fails. A run with gaps starts plainly, since
-        the difference may be what they have lost. Ranks only report a difference.
+        the difference may be what they have lost. Ranks run on, because some may have finished already.
+        Their next attempt is rebuilt.
         """
         from reitos.state.common import continue_options
         earlier = self._earlier
+        why = to_record(message("restoring-differs", result=text.rstrip(".")))
+        if self._meeting and self._ways[:1] == [RESTORE]:
+            self._update(restore_failure=why)
         if not self.is_allowed or self.origin is None or self._meeting or self.origin.find_obstacle():
             return
         if has_gaps and continue_options.INEXACT not in continue_options.chosen():
             why = to_record(message("rebuilt-run-differs", result=text.rstrip(".")))
             self._prepare_restart(replace(earlier, count=SAVEPOINTS_TRIED, why=why, ways=[]))
         elif self._ways == [RESTORE, REBUILD] and not earlier.has_loaded:
-            why = to_record(message("restoring-differs", result=text.rstrip(".")))
             self._prepare_restart(replace(earlier, ways=[REBUILD, RESTORE], last_why=why, has_loaded=True))
         else:
             return
@@ -269,6 +292,8 @@ class Fallback:
 
     def on_error(self, error: str) -> None:
         """Makes the next command rebuild, if this attempt was restored. It may lack what has raised `error`."""
+        if self._meeting and LOST_RANK.search(error):
+            return
         if self._ways[:1] == [RESTORE]:
             self._update(restore_failure=to_record(message("restoring-raised", error=error)))
 
@@ -276,7 +301,7 @@ class Fallback:
         """For the timer's thread, because the main one may be waiting for the rank that has failed."""
         assert self._meeting
         with contextlib.suppress(OSError):  # the main thread reports a lost store, and has deadlines
-            if self._is_watching and (why := self._meeting.read_alarm()):
+            if self._is_watching and self.origin and (why := self._meeting.read_alarm()):
                 self._prepare(from_record(why))
                 origins.restart_as_prepared()
             if self._is_watching:

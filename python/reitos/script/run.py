@@ -442,7 +442,7 @@ class Run:
             cell.rebuilding.loaded.subscribe(self._on_loaded)
         else:
             self._on_loaded()
-        if self._has_own_ranks:
+        if self._has_own_ranks and not (cell and cell.rebuilding.is_setting_up):
             from reitos.script.children import same_script
             same_script.observe_again(self._file.key)
         self.status.follow_cell()

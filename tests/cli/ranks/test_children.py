@@ -339,6 +339,7 @@ start(mp.SimpleQueue())
 value = mp.Value("i")
 mp.spawn(abs, nprocs=0)
 ''')
+    job.env["REITOS_CONTINUE"] = "restore"
     done = job.launch()
     assert done.returncode == 0 and not list(job.work.glob("*.resume*"))
     for notice, words in zip(done.notices, ["join=False", 'mode "a"', "cannot be saved", "Value"], strict=True):

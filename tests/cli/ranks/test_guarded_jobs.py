@@ -93,6 +93,7 @@ def test_job_that_stopped_being_saved_resumes_from_its_own_checkpoint(job):
 def test_all_ranks_start_plainly_if_one_cannot_load(job, failure):
     (job.work / "train.py").write_text(FRAGILE)
     (job.work / ".cache/plan.json").write_text("[]")
+    job.env["REITOS_CONTINUE"] = "restore"
     fragile.install(job.home / "site-packages")
     assert "RuntimeError: cue" in job.launch(job.torchrun(2)).err
     fragile.set_failure(job.work, failure)

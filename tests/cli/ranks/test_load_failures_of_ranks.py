@@ -37,6 +37,7 @@ Fabric(accelerator="cpu", devices=2, strategy="ddp").launch(lambda fabric: count
 @pytest.fixture
 def job():
     with contextlib.closing(ChildJob()) as made:
+        made.env["REITOS_CONTINUE"] = "restore"
         fragile.install(made.home / "site-packages")
         yield made
 

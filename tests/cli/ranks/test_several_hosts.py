@@ -164,6 +164,7 @@ def test_without_a_mirror_the_job_is_warned_and_continues_only_in_place(hosts):
 
 @pytest.mark.parametrize(("failure", "step"), [("segfault * 1", "0"), ("raise 3 0", "3")])
 def test_all_hosts_pass_over_a_savepoint_that_one_cannot_load(hosts, job, failure, step):
+    job.env["REITOS_CONTINUE"] = "restore"
     fragile.install(job.home / "site-packages")
     (job.work / "train.py").write_text("import fragile\nthing = fragile.Fragile()" + SCRIPT.replace(
         "    total += step", "    total += step; thing.step = step"))

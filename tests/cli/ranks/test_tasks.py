@@ -157,6 +157,7 @@ def test_the_innermost_launcher_counts(monkeypatch, variables, expected):
 
 @pytest.mark.extended
 def test_all_tasks_start_again_if_one_cannot_load(job, shell):
+    job.env["REITOS_CONTINUE"] = "restore"
     fragile.install(job.home / "site-packages")
     (job.work / "count.py").write_text("import fragile\nthing = fragile.Fragile()" + COUNT)
     command = "reitos run --resume -- ./srun bash task.sh"

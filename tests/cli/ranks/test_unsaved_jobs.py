@@ -59,13 +59,13 @@ def test_ranks_that_cannot_meet_are_told_before_they_start(job, variables, reaso
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("script", "reason"), [
-    (DEEPSPEED, "not saved from here on, because it uses DeepSpeed."),
+    (DEEPSPEED, "not saved from here on, because it uses this version of DeepSpeed."),
     (PIPELINE, "not saved from here on, because it uses pipeline parallelism."),
     (STATIC_GRAPH, "not saved from here on, because it uses DistributedDataParallel with static_graph."),
     (ONE_RANK_IN_NO_LOOP, "No savepoint was taken, because rank"),
 ], ids=["deepspeed", "pipeline", "static-graph", "round-cannot-finish"])
 def test_a_job_that_cannot_be_saved_finishes_with_one_notice(job, script, reason):
-    """DeepSpeed is a mock with the name of its engine."""
+    """DeepSpeed is a mock with the name of its engine, and with none of its methods."""
     mock = job.home / "site-packages/deepspeed/runtime"
     mock.mkdir(parents=True)
     (mock / "engine.py").write_text("class DeepSpeedEngine:\n    def __init__(self): ...\n")

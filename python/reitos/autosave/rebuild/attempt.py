@@ -52,7 +52,6 @@ from reitos.state.frames import definitions, frame_reader
 from reitos.state.frames.syntax import Body
 from reitos.state.objects import generators, load_notes, restored_threads
 from reitos.state.process import modules
-from reitos.state.pytorch import process_groups
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message, reason_of
 
@@ -122,7 +121,6 @@ class Attempt:
         self._read_outline()
         self._check(plan)
         self._verifier = Verifier(cell, autosave, cell.witness.store)
-        process_groups.leave_to_program()
         self._follower = Follower(self._steps, cell.code, self)
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
@@ -150,7 +148,7 @@ class Attempt:
         has_changed = bool(cell.inputs.draft(self._running, plan, cell.execution.gather))
         changed = [each.name for each in plan.changes[findings:]
                    if has_changed or each.verdict is not Verdict.CERTAIN]
-        if changed := cell.execution.gather("changed inputs", changed):
+        if changed := cell.execution.gather("inputs of the set-up", changed):
             what = abridged(list(dict.fromkeys(changed)))
             raise NotResumable(message("rebuild-failed", why=message("rebuild-changed", what=what)))
         if not self._command.dry_run:
@@ -244,6 +242,8 @@ class Attempt:
         for name, stream in running["frames"]["output"]["streams"].items():
             pairing.add(stream, redirection.capture()["streams"].get(name, ABSENT), f"sys.{name}")
         if not self._pair(pairing, is_last):
+            return False
+        if cell.ranks and not cell.ranks.agree_to_load(is_last):
             return False
 
         loader = Loader(pairing, namespace)

@@ -29,7 +29,7 @@ from reitos.autosave.rebuild.pairs import Attributes, Builder, Entries, Items, P
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.frames import frame_reader
 from reitos.state.objects import attributes, gaps, generators, guarded_reducer, reducers, shared_memory
-from reitos.state.pytorch import replicas, shards, wrapper_tensors
+from reitos.state.pytorch import process_groups, replicas, shards, wrapper_tensors
 
 NEW_OBJECT = vars(copyreg)["__newobj__"], vars(copyreg)["_reconstructor"]
 STATE_WRAPPERS = reducers.set_with_attributes, reducers.set_and_check, reducers.set_and_note_omitted
@@ -230,7 +230,7 @@ def _argument_parts(saved: Call, live: Any) -> Iterator[Part]:
 def _match_call(saved: Call, live: Any) -> Pair | None:
     name = name_of(saved.function)
     if name == GROUP and type(live).__name__ == "ProcessGroup":
-        return Pair(saved, live)
+        return Pair(saved, live) if process_groups.may_stand_for(live, *saved.args) else None
     if saved.function is shared_memory.allocate:
         return arrays.match_shared_value(saved, live)
     if saved.function is wrapper_tensors.unflatten:

@@ -77,6 +77,7 @@ class Place:
     interval: float
     notices_file: str
     ignored: set[str]  # by the parent's file undo, such as its run file
+    shares_values: bool = False  # the parent has a Value or Array of multiprocessing
 
     def of_rank(self, rank: int) -> Place:
         return replace(self, job=replace(self.job, rank=rank))
@@ -331,6 +332,8 @@ def load_call() -> tuple[Callable[..., Any], tuple[Any, ...], SharedTensors]:
     _child.call = b""
     received = [tensor for tensor in sharing.list_shared_tensors() if id(tensor) not in own]
     _child.shared = sharing.SharedTensors(received)
+    if _child.place.shares_values:
+        _child.shared.keep_values(call)
     return function, (*[_child.place.job.rank] * _child.takes_rank, *args), _child.shared
 
 

@@ -92,6 +92,11 @@ def _is_below_launcher() -> bool:
                for frame in inner) > 1
 
 
+def _can_rebuild_ranks() -> bool:
+    cell = service._active
+    return cell is not None and cell.host.is_script and cell.rebuilding.is_possible
+
+
 def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Launch | InnerCall | None:
     """Returns None if the launcher is to run as in plain Python."""
     if not can_have_ranks() or (given := _bind(name, args, named)) is None:
@@ -115,7 +120,7 @@ def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Launch | I
     elif given.get("num_nodes", 1) != 1:
         obstacle = message("children-on-several-hosts")
     else:
-        obstacle = sharing.find_shared_memory()
+        obstacle = sharing.find_shared_memory(_can_rebuild_ranks())
     if not obstacle and method == "fork":
         obstacle = sharing.find_shared_position(waits.keeper().files.data)
     if obstacle:
@@ -276,7 +281,7 @@ class Launch:
             tell_unsaved(message("ranks-folder-unwritable", why=error))
             return plain(fn, args, nprocs, join=join, start_method=start_method, **others)
         place = Place(own, self.name, job, keeper.interval, script.notices_file,
-                      set(keeper.files.ignored))
+                      set(keeper.files.ignored), sharing.has_shared_values())
         self._is_repeated = True  # a launcher may restart its ranks
         if fn is getattr(sys.modules.get(ELASTIC), "_wrap", None):
             child = Child(place, args[0], args[1][0], takes_rank=False)

@@ -75,9 +75,22 @@ def _pass_on_sigterm() -> None:
     _termination = parent.Termination(lambda: [each.pid for each in _processes if parent.is_running(each.pid)])
 
 
+def _adopt_ranks(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
+    """Gives a set-up that runs again the ranks that start_again() has started, in place of new ones."""
+    ranks = map(RankPopen, range(len(_processes)))
+    POPEN.replace(module, "subprocess", types.SimpleNamespace(Popen=lambda *args, **options: next(ranks)))
+    try:
+        plain(launcher)
+    finally:
+        module.subprocess = subprocess
+
+
 def launch(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
     """In place of the launcher's _call_children_scripts(), which is `plain`."""
     run, own, cell = runs.script, runs.of_script, service._active
+    if cell and cell.rebuilding.is_setting_up and _processes and not launcher.procs:
+        _adopt_ranks(launcher, plain, module)
+        return
     if not (run and own and cell and parent.can_have_ranks()) or _processes or launcher.num_nodes != 1:
         plain(launcher)
         return

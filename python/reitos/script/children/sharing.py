@@ -14,13 +14,15 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.autosave import service
 from reitos.autosave.files import events
 from reitos.state.common import ignored_paths
 from reitos.state.common.reflection import own_modules
 from reitos.wording.messages import message
 
-SHARED_CLASSES = {"multiprocessing.heap": "BufferWrapper", "multiprocessing.shared_memory": "SharedMemory",
-                  "multiprocessing.managers": "BaseProxy"}
+VALUE_CLASSES = {"multiprocessing.heap": "BufferWrapper"}  # the memory of each Value and Array
+OTHER_SHARED_CLASSES = {"multiprocessing.shared_memory": "SharedMemory",
+                        "multiprocessing.managers": "BaseProxy"}
 CHANGES_SHARED = message("rank-changes-shared-tensor")
 VISITS_MAX = 100_000
 CLOCK_MIN = 1000.0  # a larger float may be a clock's reading, which continuing moves
@@ -31,11 +33,20 @@ def _instances(classes: tuple[type, ...]) -> list[Any]:
     return [value for value in gc.get_objects() if issubclass(type(value), classes)]
 
 
-def find_shared_memory() -> str:
-    """In the parent. Returns an obstacle that completes "because", or an empty string."""
-    classes = tuple(getattr(sys.modules[module], name) for module, name in SHARED_CLASSES.items()
+def _has_instance(names: dict[str, str]) -> bool:
+    classes = tuple(getattr(sys.modules[module], name) for module, name in names.items()
                     if module in sys.modules)
-    if classes and _instances(classes):
+    return bool(classes and _instances(classes))
+
+
+def has_shared_values() -> bool:
+    """Returns whether the process has a Value or Array. Only ranks that are rebuilt share them again."""
+    return _has_instance(VALUE_CLASSES)
+
+
+def find_shared_memory(can_rebuild: bool) -> str:
+    """In the parent. Returns an obstacle that completes "because", or an empty string."""
+    if _has_instance(OTHER_SHARED_CLASSES) or (not can_rebuild and has_shared_values()):
         return message("ranks-share-memory")
     return ""
 
@@ -82,6 +93,13 @@ class SharedTensors:
         self.memory = [torch.empty(0, dtype=torch.uint8, device=storage.device).set_(storage)
                        for storage in storages.values()]
         self.checksums = list(map(_checksum, self.memory))
+
+    def keep_values(self, call: object) -> None:
+        """Makes the rank's savepoints write their shared values back, also those that only the parent reads."""
+        cell = service._active
+        assert cell is not None and cell.ranks is not None
+        self.call = call
+        cell.ranks.require_set_up("multiprocessing's shared values")
 
     def have_changed(self) -> bool:
         return list(map(_checksum, self.memory)) != self.checksums

@@ -46,6 +46,10 @@ class OwnSavepoint:
     def is_pending(self) -> bool:
         cell = service._active
         assert cell is not None
+        if cell.rebuilding.is_setting_up:  # which ends at this loop's boundary, or passes it without saving
+            self._iterations += 1
+            self.obstacle = message("set-up-passes-launcher")
+            return self._iterations <= ITERATIONS
         if self._iterations == 0:
             keeper().flush(STORE_S)
             self._last_name, self._was_requested = cell.execution.last_name, cell.schedule.requested
@@ -76,6 +80,7 @@ class FirstRound:
     def __init__(self, is_opener: bool) -> None:
         self.place = message("place-at", position="the start of the ranks")
         self._is_opener, self._deadline = is_opener, time.monotonic() + ROUND_S
+        self._iterations = 0  # in a set-up that runs again
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Taken, ()
@@ -84,6 +89,9 @@ class FirstRound:
         cell = service._active
         if cell is None:
             return False
+        if cell.rebuilding.is_setting_up:
+            self._iterations += 1
+            return self._iterations <= ITERATIONS
         is_pending = not cell.execution.has_saved and time.monotonic() < self._deadline
         if cell.schedule.is_round_open and cell.schedule.is_round_open():
             self._is_opener = False  # a request that outlasts the round would open another

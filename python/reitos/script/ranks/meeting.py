@@ -159,6 +159,11 @@ class Meeting:
         """The key for raise_alarm(), which a rank's next program calls if this one fails to load."""
         return f"{self._prefix}/alarm"
 
+    def raise_alarm(self, why: dict[str, Any]) -> dict[str, Any]:
+        """Tells the other ranks that a load has failed. Returns the first rank's reason."""
+        with self.lock:
+            return raise_alarm(self._store, self.alarm, why)
+
     def read_alarm(self) -> dict[str, Any] | None:
         """Returns the reason that raise_alarm() has stored, if any."""
         value = self._read("alarm")

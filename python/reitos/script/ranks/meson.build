@@ -2,7 +2,7 @@ rank_files = files('__init__.py', 'agreement.py', 'hosts.py', 'launch.py', 'loca
                    'mirrored.py', 'outcomes.py', 'rank.py', 'shared_undo.py', 'store.py')
 rank_files += files('other_channels.py', 'roll_call.py', 'task_store.py', 'tasks.py')
 rank_files += files('notices.py', 'rounds.py')
-rank_files += files('address.py', 'layout.py')
+rank_files += files('address.py', 'layout.py', 'mpi_calls.py', 'set_up.py')
 foreach f : rank_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach

@@ -32,7 +32,7 @@ from reitos.script import Refused, report, stale_savepoint
 from reitos.script.back import of_ranks
 from reitos.script.back.choice import SavepointChoice
 from reitos.script.fallback import Fallback
-from reitos.script.ranks import agreement, hosts, launch, layout, local_meeting, outcomes
+from reitos.script.ranks import agreement, hosts, launch, layout, local_meeting, mpi_calls, outcomes
 from reitos.script.ranks.address import PresentAddress
 from reitos.script.ranks.agreement import (
     COPYING,
@@ -50,8 +50,9 @@ from reitos.script.ranks.launch import Job
 from reitos.script.ranks.meeting import Absent, Meeting, count_restarts, pace, raise_alarm
 from reitos.script.ranks.mirrored import Mirrored
 from reitos.script.ranks.notices import CONTINUING_CODES, describe_absence, name_ranks, topic_of
-from reitos.script.ranks.other_channels import OtherChannels
+from reitos.script.ranks.other_channels import MPI4PY, OtherChannels
 from reitos.script.ranks.rounds import Rounds
+from reitos.script.ranks.set_up import SetUpRound
 from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.ranks.store import LauncherStore, Store
 from reitos.script.run_file import RunFile
@@ -80,6 +81,11 @@ class Stored(NamedTuple):
     name: str
     version: int
     label: dict[str, Any]  # see RankProcess.describe()
+
+
+def count_collectives() -> agreement.Counts:
+    """Returns this rank's counts. For any thread. Raises RuntimeError if a back end has none."""
+    return {**process_groups.counts(), **mpi_calls.counts()}
 
 
 class RankProcess:
@@ -112,6 +118,9 @@ class RankProcess:
         self._wants_pause = False  # until a round has taken the request
         self._pause_round = 0  # that round, until it has ended
         self._meeting: Meeting | None = None
+        self._set_up: SetUpRound | None = None  # while the set-up runs again
+        self._libraries: set[str] = set()  # in use, with state that only the set-up can make
+        self._saved_libraries: list[str] = []  # those of the savepoint that it continues from
         self._program, self._token = program, os.urandom(4).hex()
         self._mirrored = Mirrored(keeper.ask_about_stored) if job.spans_hosts else None
         self._awaits_mirror = self._awaits_others = False  # at its end
@@ -120,8 +129,8 @@ class RankProcess:
                 store: Store = LauncherStore(job.host, job.task_port or job.port, job.secret)
                 if job.folder:
                     store = local_meeting.FileStore(job.folder)
-                if fallback.failures.alarm:
-                    fallback.failures.why = raise_alarm(store, fallback.failures.alarm, fallback.failures.why)
+                if fallback.failures.alarm:  # a crash has had no time for that
+                    raise_alarm(store, fallback.failures.alarm, fallback.failures.why)
                 if job.spans_hosts:
                     program = os.path.basename(program)  # -o may differ between hosts
                     job = replace(job, restarts=count_restarts(store, job, program, START_S))
@@ -138,7 +147,7 @@ class RankProcess:
             UndoLog.notes_times = True
             job_meeting.current = job_meeting.JobMeeting(job.launcher, job.rank, job.size, job.local_rank,
                                                          job.host, self._meeting.exchange)
-            distributed.follow(job.restarts, self._stop_saving)
+            distributed.follow(job.restarts, self._stop_saving, self.require_set_up)
         if job.folder:
             local_meeting.follow_rendezvous(job, keeper.files.ignore, self._stop_saving)
 
@@ -295,6 +304,9 @@ class RankProcess:
         """Prepares for loading the savepoint with this label. Raises NotResumable."""
         layout.require_same(self._job.rank, self._job.local_rank, label.get("local_rank"), self._undo.gather)
         self._undo.kept_log = label["log"]
+        self._saved_libraries = label.get("libraries", [])
+        if MPI4PY in self._saved_libraries:  # a launcher lets each of its processes start MPI only once
+            self._fallback.stay_in_process()
         assert job_meeting.current
         address = PresentAddress(job_meeting.current, self._job.port)
         address.install()
@@ -360,12 +372,15 @@ class RankProcess:
         cell.execution.work.is_counted = self._job.rank == 0
         cell.schedule.is_round_open = lambda: self._is_open
         lightning_signals.claim_sigterm = self._claim_sigterm
+        if self._meeting and cell.rebuilding.is_setting_up:
+            self._set_up = SetUpRound(self._meeting, self._rounds, self._job.rank, count_collectives)
+            cell.rebuilding.loaded.subscribe(self._end_set_up)
         if self._obstacle:
             cell.protection.stop_saving(self._obstacle)
         else:
             self._timer.schedule(self._tick)
         if self._job.task_port:
-            cell.capturing.subscribe(OtherChannels(self._stop_saving).check)
+            cell.capturing.subscribe(OtherChannels(self._stop_saving, self.require_set_up).check)
 
     def _claim_sigterm(self) -> bool:
         """Returns whether SIGTERM can take a savepoint. The program must have no handler."""
@@ -373,6 +388,43 @@ class RankProcess:
             return False
         self._keeper.catch_sigterm()  # an earlier Trainer may have removed it
         return True
+
+    # ---- rebuilding ----
+
+    def require_set_up(self, library: str) -> bool:
+        """Records that only the set-up can make a library's state. Returns False if the job is not rebuilt."""
+        cell = self._keeper.running_cell
+        if cell is None or not cell.rebuilding.require(message("made-by-set-up", name=library)):
+            return False
+        self._libraries.add(library)
+        return True
+
+    def agree_to_load(self, is_last: bool) -> bool:
+        assert self._set_up is not None
+        if self._obstacle:
+            raise NotResumable(self._obstacle)
+        lacking = sorted(set(self._saved_libraries) - self._libraries)
+        if not lacking and not process_groups.can_follow_set_up():
+            lacking = ["the same process groups"]
+        if lacking and is_last:
+            raise NotResumable(message("set-up-lacks-library", name=lacking[0]))
+        if lacking:
+            return False
+        try:
+            is_agreed = self._set_up.await_others(is_last, self._pace(ROUND_TICK_S))
+        except OSError as error:
+            raise NotResumable(message("launcher-unreachable", why=error)) from error
+        if is_agreed:
+            process_groups.follow_set_up()
+        return is_agreed
+
+    def _end_set_up(self) -> None:
+        assert self._set_up is not None
+        try:
+            self._set_up.close()
+        except OSError as error:
+            self._lose_store(error)
+        self._set_up = None
 
     # ---- rounds: the timer's thread ----
 
@@ -408,7 +460,7 @@ class RankProcess:
             else:
                 board = self._rounds.read()
             if board.phase == MEETING:
-                self._rounds.publish(board.round, process_groups.counts(),
+                self._rounds.publish(board.round, count_collectives(),
                                      self._reason or self._cell.execution.obstacle or "")
             return board
 
@@ -416,7 +468,10 @@ class RankProcess:
         if self._has_left:
             return
         try:
-            self._follow(self._step_of_timer())
+            if set_up := self._set_up:
+                set_up.publish()
+            else:
+                self._follow(self._step_of_timer())
         except OSError as error:
             self._lose_store(error)
         except RuntimeError as error:  # a back end without the count
@@ -495,10 +550,19 @@ class RankProcess:
         self._cell.schedule.pausing = board.is_pause
         self._cell.durability.follow_ranks(board.defers, board.plan == REPLACE, self._taken_at.get(board.keep))
         self._taken_at = {name: at for name, at in self._taken_at.items() if name in self._stock}
-        if board.keep:  # the save takes the other name
-            kept = self._stock[board.keep]
-            self._cell.execution.last_name, self._undo.kept_log = kept.name, kept.label["log"]
+        self._protect(board.keep)
         return True
+
+    def _protect(self, generation: str) -> None:
+        """Makes the next save take the other name than this generation, if there is one."""
+        if generation:
+            kept = self._stock[generation]
+            self._cell.execution.last_name, self._undo.kept_log = kept.name, kept.label["log"]
+
+    def prepare_repeat(self) -> None:
+        assert self._agreed
+        self._cell.durability.follow_ranks(defers=False, replaces=False, common_at=None)
+        self._protect(self._agreed.keep)
 
     def _flush(self, board: Board) -> None:
         """Writes this rank's deferred savepoint in place of a new one. The next round follows at once."""
@@ -543,7 +607,7 @@ class RankProcess:
         return time.monotonic() - self._taken_at[generation]
 
     def _wait(self, number: int) -> tuple[Board, Advice]:
-        counts = self._offered = process_groups.counts()
+        counts = self._offered = count_collectives()
         stock = self._safe_generations(self._stock)
         write_gap = self._cell.durability.propose_gap()
         waited = PeerTime(self._pids)
@@ -569,7 +633,7 @@ class RankProcess:
     def find_obstacle(self) -> str | None:
         assert self._agreed
         number = self._agreed.round
-        if process_groups.counts() != self._offered:
+        if count_collectives() != self._offered:
             return message("collective-in-other-thread")
         try:
             if not self._rounds.read().is_in(number, SAVING):
@@ -583,7 +647,8 @@ class RankProcess:
         generation = agreement.name_generation(self._last_number + self._agreed.round, self._attempt)
         self._taken_at[generation] = time.monotonic()
         return {"generation": generation, "follows": self._agreed.keep, "size": self._job.size, "log": log,
-                "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank)}
+                "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank),
+                "libraries": sorted(self._libraries)}
 
     def _await_captures(self, number: int, is_resumable: bool) -> Board:
         """Waits until the round has ended, or this rank is to exit at its savepoint. Raises OSError."""

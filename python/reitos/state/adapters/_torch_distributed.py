@@ -1,6 +1,7 @@
 """torch.distributed. Only a rank of a job imports this (script/ranks).
 
-Whatever has not been shown to continue exactly ends the job's savepoints, at its first use.
+Whatever has not been shown to continue exactly ends the job's savepoints, at its first use. The kinds in
+REBUILT have been shown to do so if their set-up runs again (autosave/rebuild).
 """
 
 from __future__ import annotations
@@ -21,22 +22,25 @@ from reitos.state.pytorch.shards import FSDP
 from reitos.wording.messages import message
 
 RENDEZVOUS = "torch.distributed.rendezvous"
+DEEPSPEED = "deepspeed.runtime.engine"
+ZERO = "torch.distributed.optim.zero_redundancy_optimizer"
 MAKERS = "init_process_group", "_new_group_with_tag", "split_group"
 MESSAGES = "send", "recv", "isend", "irecv"
 COLLECTIVES = ("all_gather", "all_gather_into_tensor", "all_gather_single", "all_reduce", "all_to_all_single",
                "broadcast", "gather", "gather_single", "reduce", "reduce_scatter", "reduce_scatter_single",
                "reduce_scatter_tensor", "scatter")
 # The module, the class (if any) and the function whose call starts it.
+REBUILT = {
+    "DeepSpeed": (DEEPSPEED, "DeepSpeedEngine", "__init__"),
+    "ZeroRedundancyOptimizer": (ZERO, "ZeroRedundancyOptimizer", "__init__"),
+}
 UNSUPPORTED = {
-    "DeepSpeed": ("deepspeed.runtime.engine", "DeepSpeedEngine", "__init__"),
     "pipeline parallelism": ("torch.distributed.pipelining.stage", "_PipelineStageBase", "__init__"),
     "tensor parallelism": ("torch.distributed.tensor.parallel.api", "", "parallelize_module"),
     "FSDP1 (FullyShardedDataParallel)": ("torch.distributed.fsdp.fully_sharded_data_parallel",
                                          "FullyShardedDataParallel", "__init__"),
     "an older PyTorch's FSDP2": ("torch.distributed._composable.fsdp._fsdp_state", "FSDPState", "__init__"),
     "replicate()": ("torch.distributed._composable.replicate", "_ReplicateState", "__init__"),
-    "ZeroRedundancyOptimizer": ("torch.distributed.optim.zero_redundancy_optimizer", "ZeroRedundancyOptimizer",
-                                "__init__"),
     "torch.distributed.rpc": ("torch.distributed.rpc", "", "init_rpc"),
 }
 FSDP_OLDEST = "2.16"
@@ -50,7 +54,7 @@ ATTEMPTS = adapter.patch("torch.distributed.rendezvous._create_c10d_store",
 REDUCERS = adapter.patch("torch.nn.parallel.DistributedDataParallel._ddp_init_helper",
                          "In a rank of a job: records the parameters of the reducer, to build it again.")
 OTHER_PARALLELISM = adapter.patch("The constructors of DeepSpeed, FSDP and other kinds of parallelism",
-                                  "In a rank of a job: reports at once if the job cannot be saved.")
+                                  "In a rank of a job: notices if the job must be rebuilt, or cannot be saved.")
 
 adapter.reducer(f"{C10D}.ProcessGroup", "torch._C._distributed_c10d.ProcessGroup")(process_groups.reduce_group)
 adapter.reducer(f"{DDP}.DistributedDataParallel")(replicas.reduce_model)
@@ -59,11 +63,16 @@ adapter.attributes(f"{FSDP}._fsdp_param.FSDPParam")(shards.parameter_attributes)
 adapter.attributes("torch.distributed.device_mesh.DeviceMesh")(shards.mesh_attributes)
 
 _stop_saving: Callable[[str], None]
+_require_set_up: Callable[[str], bool]
 
 
-def follow(restarts: int, stop_saving: Callable[[str], None]) -> None:
-    """Installs the patches. stop_saving() is called with what keeps the job from being saved."""
-    global _stop_saving
+def follow(restarts: int, stop_saving: Callable[[str], None], require_set_up: Callable[[str], bool]) -> None:
+    """Installs the patches. stop_saving() is called with what keeps the job from being saved.
+
+    require_set_up() is called with a name in REBUILT, and returns False if the job cannot be rebuilt.
+    """
+    global _stop_saving, _require_set_up
+    _require_set_up = require_set_up
     is_installed, _stop_saving = "_stop_saving" in globals(), stop_saving
     if is_installed:
         return
@@ -80,13 +89,13 @@ def follow(restarts: int, stop_saving: Callable[[str], None]) -> None:
         lambda module: OTHER_PARALLELISM.observe(module.FSDPState, "__init__", after=_check_fsdp))
     if restarts:
         adapter.on_import(RENDEZVOUS)(functools.partial(_separate_attempts, restarts))
-    for name, (module, cls, function) in UNSUPPORTED.items():
+    for name, (module, cls, function) in (UNSUPPORTED | REBUILT).items():
         import_hooks.when_imported(module, functools.partial(_report_use, name, cls, function))
 
 
 def _follow_groups(c10d: Any) -> None:
     for name in vars(c10d).keys() & MAKERS:
-        GROUPS.observe(c10d, name, after=functools.partial(_note_group, name))
+        GROUPS.observe(c10d, name, before=process_groups.note_begun, after=functools.partial(_note_group, name))
     GROUPS.observe(c10d, process_groups.DESTROY, before=process_groups.before_destroy)
     for name in vars(c10d).keys() & COLLECTIVES:
         TRAFFIC.observe(c10d, name, after=process_groups.note_work)
@@ -118,8 +127,37 @@ def _note_use(name: str, /, *args: Any, **options: Any) -> None:
 
 def _report_use(name: str, cls: str, function: str, module: Any) -> None:
     holder = getattr(module, cls, None) if cls else module
-    if holder is not None and hasattr(holder, function):
+    if holder is None or not hasattr(holder, function):
+        return
+    if name in REBUILT:
+        OTHER_PARALLELISM.observe(holder, function, after=functools.partial(_note_rebuilt, name))
+    else:
         OTHER_PARALLELISM.observe(holder, function, before=functools.partial(_note_use, name))
+
+
+def _find_deepspeed_feature(engine: Any) -> str:
+    """Returns a feature that keeps state in native code or in files, or is another kind of parallelism."""
+    if engine.zero_offload_optimizer() or engine.zero_offload_param():
+        return "offloading"
+    if engine.mpu is not None or engine.pipeline_parallelism or engine.has_moe_layers:
+        return "model parallelism"
+    return ""
+
+
+def _note_rebuilt(name: str, _: None, made: Any, /, *args: Any, **options: Any) -> None:
+    """Makes a job that has made such an object continue by rebuilding, or else ends its savepoints."""
+    try:
+        if name == "DeepSpeed":
+            feature = _find_deepspeed_feature(made)
+        else:
+            feature = "overlap_with_ddp" if made._overlap_with_ddp else ""
+    except AttributeError:  # another version, whose features are not known
+        _note_use(f"this version of {name}")
+        return
+    if feature:
+        _note_use(f"{name} with {feature}")
+    elif not _require_set_up(name):
+        _note_use(name)
 
 
 def _check_fsdp(_: None, state: Any) -> None:

@@ -27,6 +27,7 @@ from reitos.state.objects import (
     built_in,
     by_attributes,
     dropped_attributes,
+    gaps,
     guarded_reducer,
     native_types,
     parts,
@@ -107,7 +108,8 @@ def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
     if len(reduced) == 2 and not type(v).__dictoffset__ and id(type(v)) not in save.unverified:
         return 0, 0, 0, (reduced[0], reduced[1]), ()  # there is nothing to add
     function, args, state, items, pairs, setter = reduced + (None,) * (6 - len(reduced))
-    extra = setter is not set_and_check and left_out(save, v, state)
+    is_gap = function is gaps.gap  # its state is complete, and only rebuilding reads it
+    extra = setter is not set_and_check and not is_gap and left_out(save, v, state)
     if setter is None and (dropped := cleared_callbacks(v, state) or dropped_labels(v, args, state)):
         extra = extra or {}
         extra.update(dropped | extra)
@@ -117,7 +119,7 @@ def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
         state, setter = (state, setter, save.variable, type(v).__name__, omitted), set_and_note_omitted
     if extra:
         state, setter = (state, setter, extra), set_with_attributes
-    if kind := save.unverified.get(id(type(v))):
+    if not is_gap and (kind := save.unverified.get(id(type(v)))):
         state, setter = native_types.complete(v, str(save.variable), kind, state, setter or set_state)
     rest = [item for item in items or ()]  # noqa: C416 - list() would keep the watchdog from an endless iterator
     count = len(rest)

@@ -1,7 +1,8 @@
 """The process groups of a rank: the calls that made them, and how many collectives it has issued in each.
 
-A savepoint lists the calls, and a rank that continues repeats all of them in order, as its peers do. Anywhere
-else, as in reitos.load(), a group is restored as None. Only counts() may be called from another thread.
+A savepoint lists the calls, and a rank that continues repeats all of them in order, as its peers do. If its
+set-up has run again, it repeats only the later ones. Anywhere else, as in reitos.load(), a group is restored as
+None. Only counts() may be called from another thread.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ SET_TIMEOUT = "set_timeout"
 _calls: list[list[Any]] = []  # the function's name, its encoded arguments and options, and any conditions
 _groups: dict[int, Any] = {}  # the living ones of which this rank is a member, by the number of their call
 _made = 0  # calls that made a group, on any rank
+_begun = 0  # such calls, including one that is waiting for the other ranks
 _first = 0  # `_made` when the default group was made
 _worlds_destroyed = 0
 _last_counts: dict[str, int] = {}  # of the groups that were destroyed while the default one lives on
@@ -83,6 +85,12 @@ def _set_timeout(group: Any, device_type: str, seconds: float) -> None:
     getattr(backend, name)(datetime.timedelta(seconds=seconds))
 
 
+def note_begun(*args: Any, **options: Any) -> None:
+    """Call it before a function of C10D makes a group."""
+    global _begun
+    _begun += 1
+
+
 def note_made(function: str, group: Any, args: tuple[Any, ...], options: dict[str, Any]) -> None:
     """Call it after a function of C10D has made a group. Raises Unsaveable."""
     global _made, _first
@@ -122,7 +130,7 @@ def _counts_of(number: int, group: Any) -> dict[str, int]:
 
 def counts() -> dict[str, int]:
     """Making a group counts as a collective of all ranks."""
-    found = {"made": _made, "destroyed": _worlds_destroyed, **_last_counts}
+    found = {"made": _made, "begun": _begun, "destroyed": _worlds_destroyed, **_last_counts}
     for number, group in list(_groups.items()):
         found.update(_counts_of(number, group))
     return found
@@ -169,10 +177,26 @@ def expect(calls: list[list[Any]], open_store: Callable[[], Any]) -> None:
     _open_store = open_store
 
 
-def leave_to_program() -> None:
-    """The program is about to make its groups itself, because its set-up runs again."""
-    if _expected:
-        _expected[:] = [call for call in _expected if call[0] == SET_TIMEOUT]
+def _outline(call: list[Any]) -> list[Any]:
+    """Returns what a repeated call must have in common with the saved one. The job's address may differ."""
+    return call[:1] if call[0] == "init_process_group" else call[:3]
+
+
+def can_follow_set_up() -> bool:
+    """Returns whether the calls of a set-up that runs again are the first ones of the savepoint."""
+    assert _expected is not None
+    return list(map(_outline, _calls)) == list(map(_outline, _expected[:len(_calls)]))
+
+
+def follow_set_up() -> None:
+    """Leaves only those calls to be repeated that came after the set-up."""
+    assert _expected is not None
+    del _expected[:len(_calls)]
+
+
+def may_stand_for(group: Any, index: int) -> bool:
+    """Returns whether a group that the set-up has made is the saved one. A loop may have replaced that."""
+    return not is_continuing() or _groups.get(_first + index) is group
 
 
 def is_continuing() -> bool:
