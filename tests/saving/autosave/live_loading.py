@@ -7,6 +7,7 @@ import collections
 import copy
 import functools
 import gc
+import multiprocessing
 import os
 import random
 import socket
@@ -50,6 +51,14 @@ def train(variables, steps=3):
         model(torch.randn(4, 5, 3, generator=variables["source"]))[0].square().mean().backward()
         optimizer.step()
         variables["schedule"].step()
+
+
+def case_shared_value_keeps_its_semaphore():
+    def change(variables):
+        variables["value"].value = 7
+
+    _, fresh, loaded = rebuild(lambda: {"value": multiprocessing.get_context("spawn").Value("i")}, change)
+    assert loaded["value"] is fresh["value"] and loaded["value"].value == 7
 
 
 def case_training_goes_on_in_the_same_memory():

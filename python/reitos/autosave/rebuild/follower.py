@@ -100,6 +100,7 @@ class Follower:
         for visit in self._visits:
             visit.level.frame.f_trace_opcodes = False
         self._visits = []
+        self._has_started = False
         self._watcher.stop()
         self.copies.close(reentered)
 

@@ -305,6 +305,17 @@ def _made_parts(saved: Make, live: Any) -> Iterator[Part]:
         yield from pairs.attribute_parts({**saved.state[0], **dict(saved.args[4:])}, variables)
 
 
+class Synchronizer(Attributes):
+    """A lock or shared value of multiprocessing. A replaced one would unlink its semaphore."""
+
+    def parts(self) -> Iterator[Part]:
+        yield from super().parts()
+        held = attributes.snapshot(self.live)
+        for step, part, partner in pairs.attribute_parts(self.saved.state[0] or {}, held):
+            if gaps.is_plumbing(partner):  # so that the gaps in it are named
+                yield step, part, partner
+
+
 def _match_plumbing(saved: Node, live: Any) -> Pair | None:
     """For a live object that belongs to the process. Its adapter may have saved it under any function."""
     if isinstance(saved, Instance):
@@ -312,6 +323,8 @@ def _match_plumbing(saved: Node, live: Any) -> Pair | None:
     if isinstance(saved, Call):
         state = _plain_state(saved)
         return Attributes(saved, live, state if type(state) is dict else {})
+    if isinstance(saved, Make) and saved.tag == "derived" and is_same_class(saved.args[0], type(live)):
+        return Synchronizer(saved, live, saved.state[0] or {})
     is_lock = isinstance(saved, Make) and saved.tag in ("lock", "recursive_lock", "finalizer")
     return Pair(saved, live) if is_lock else None
 
