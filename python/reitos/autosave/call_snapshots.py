@@ -25,7 +25,8 @@ from collections.abc import Iterator
 from reitos import _state
 from reitos.autosave.running_cell import RunningCell
 from reitos.patches.patching import Patch
-from reitos.state.common.resumable_calls import Call
+from reitos.state.common.resumable_calls import Call, SnapshotRefused
+from reitos.wording.messages import message
 
 TICK_S = 0.1
 INTERVAL_SHARE = 0.9  # a snapshot then arrives before a savepoint is overdue
@@ -40,7 +41,6 @@ class CallSnapshots:
     def __init__(self, cell: RunningCell, call: Call, frame: types.FrameType) -> None:
         self._cell, self._call, self._frame = cell, call, frame
         self.interval = max(1, int(cell.schedule.interval * INTERVAL_SHARE))
-        self._has_savepoint = bool(call.snapshot)
         self._native_caller: types.CodeType | None = None  # set while the timer may simulate the signal
         with cell.files.unobserved():
             self.folder = tempfile.mkdtemp(prefix="reitos-snapshot-")
@@ -53,6 +53,7 @@ class CallSnapshots:
                 self._remove_folder()
                 raise
         self._first = self._identify()
+        cell.follows_snapshots = True
 
     def _identify(self) -> tuple[int, int] | None:
         """Returns what tells one snapshot file from the next, or None if there is none. For any thread."""
@@ -65,28 +66,30 @@ class CallSnapshots:
     def _is_new(self) -> bool:
         return self._identify() not in (None, self._first)
 
-    def _must_exit(self) -> bool:
-        return self._has_savepoint and self._cell.schedule.urgent
-
     def poll(self) -> None:
-        if self._is_new():
-            self._save()
-        if self._must_exit():
+        cell = self._cell
+        has_snapshot = self._is_new() and self._take_snapshot()
+        is_stopping = cell.schedule.urgent
+        if is_stopping:  # the save may end the process
             self._remove_folder()
-            self._cell.exit_if_stopping()
+        if has_snapshot:
+            cell.save_in_call(self._frame, self._call, f"in {self._call.title}")
+        if is_stopping:
+            cell.exit_if_stopping()
 
-    def _save(self) -> None:
+    def _take_snapshot(self) -> bool:
+        """Removes the file, so that a kill leaves no copy. Returns whether the Call has got its contents."""
         cell = self._cell
         try:
             with cell.files.unobserved(), open(self.path, "rb") as file:
-                os.unlink(self.path)  # a kill leaves no copy behind
+                os.unlink(self.path)
                 if not cell.schedule.is_affordable() and not cell.schedule.is_forced():
-                    return
+                    return False
                 self._call.snapshot = file.read()
         except OSError as error:
             cell.notices.log(f"cannot read the snapshot of {self._call.title}: {error}")
-            return
-        self._has_savepoint |= cell.save_in_call(self._frame, self._call, f"in {self._call.title}")
+            return False
+        return True
 
     def poll_in(self, code: types.CodeType) -> None:
         if signal.getsignal(SIGNAL) != signal.SIG_DFL:  # the program uses it
@@ -100,7 +103,7 @@ class CallSnapshots:
         if self._native_caller is None:
             return
         self._cell.host.timer.call_later(TICK_S, self._tick)
-        if self._is_new() or self._must_exit():
+        if self._is_new() or self._cell.schedule.urgent:
             _thread.interrupt_main(SIGNAL)
 
     def _on_signal(self, number: int, frame: types.FrameType | None) -> None:
@@ -117,6 +120,7 @@ class CallSnapshots:
             shutil.rmtree(self.folder, ignore_errors=True)  # it is among the system's temporary files
 
     def close(self) -> None:
+        self._cell.follows_snapshots = False
         if self._native_caller is not None:
             self._native_caller = None
             signal.signal(SIGNAL, signal.SIG_DFL)
@@ -134,6 +138,10 @@ def follow(cell: RunningCell | None, call: Call, frame: types.FrameType) -> Iter
             cell.notices.log(f"{call.title} runs without snapshots: {error}")
     try:
         yield snapshots
+    except SnapshotRefused as error:
+        assert cell is not None
+        cell.notices.show(message("call-starts-over", call=call.title, why=error), loud=True)
+        raise
     finally:
         if snapshots is not None:
             snapshots.close()

@@ -156,6 +156,8 @@ def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -
         raise NotResumable(NO_LOOP)
     if obstacle := _wait_for_children(frame):
         raise NotResumable(obstacle)
+    if module == "reitos.state.common.resumable_calls":
+        package = "a library's native code"
     if module.startswith("reitos.state.adapters."):
         package = module.rpartition(".")[2]
     if is_standard or f"{module}.".startswith(OPAQUE_MODULES):

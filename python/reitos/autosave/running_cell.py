@@ -190,6 +190,7 @@ class RunningCell:
         self.ranks: Ranks | None = None
         self.has_children = False  # the cell has started programs that have savepoints of their own
         self.has_unfinished_child = False  # the last savepoint is in a command that has ended early
+        self.follows_snapshots = False  # it is in a native call that saves; see call_snapshots.py
         self._child_obstacle: str | None = None  # None outside a command, and "" in one that has a savepoint
         self._stop_children: Callable[[], None] | None = None  # takes the command's final savepoint
 

@@ -346,7 +346,7 @@ class Autosaver:
         cell, hooks = _active, _step_hooks()
         if cell is None or cell.rebuilding.is_setting_up:
             return None
-        if not (hooks is not None or cell.is_in_loop() or cell.waits_for_runs):
+        if not (hooks is not None or cell.is_in_loop() or cell.waits_for_runs or cell.follows_snapshots):
             return None
         cell.request_final_save(exit_process)
         if not hooks:  # as in _on_timer()

@@ -28,7 +28,7 @@ TEXTS = {
     "being-reentered": "it was still being re-entered",
     "being-traced": "a debugger or coverage tool was tracing it",
     "built-again": "This was built again after the savepoint. Accepting keeps what the loop has learned. If it is for another experiment, continue as saved.",
-    "call-starts-over": "{call} has started from its beginning, because the library refused its snapshot: {why}",
+    "call-starts-over": "{call} starts from its beginning, because the library refused its snapshot: {why}",
     "called-by-native-code": "{function}() was called by native code",
     "cannot-continue": "cannot continue the cell because {why}",
     "cannot-go-back": "cannot go back to savepoint {version}: {why}",

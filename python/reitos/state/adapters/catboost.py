@@ -26,6 +26,7 @@ from reitos.state.objects import call_journal
 adapter = Adapter("catboost", tested="1.2")
 adapter.needs("catboost.core", "_CatBoostBase._train", "_CatBoost._get_metrics_evals",
               "_CatBoost._get_best_score", "CatBoost._fit", "_TrainCallbacksWrapper")
+adapter.process_state("catboost.core._custom_loggers_stack")  # it lists the running calls of one thread
 POOLS = adapter.patch("catboost.Pool", "Records the calls that make and change a Pool, which has no export.")
 TRAINING = adapter.patch("catboost.CatBoost._fit, _train",
                          "Has CatBoost write snapshots to a temporary folder, and resume from them.")

@@ -16,8 +16,7 @@ import types
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from reitos.patches import patching
-from reitos.wording.messages import message
+from reitos.patches.patching import Patch
 
 
 class SnapshotRefused(Exception):
@@ -53,10 +52,8 @@ class Call:
 
     def __call__(self) -> Any:
         """Repeats the call, in a run that continues."""
-        try:
+        with contextlib.suppress(SnapshotRefused):  # follow() has reported it
             return self.run(sys._getframe())
-        except SnapshotRefused as error:
-            patching.notify(message("call-starts-over", call=self.title, why=error))
         self.snapshot = b""
         return self.run(sys._getframe())
 
@@ -71,7 +68,7 @@ class Call:
             _running.pop()
 
 
-def wrap(patch: patching.Patch, holder: Any, name: str, title: str, function: Callable[..., Any]) -> None:
+def wrap(patch: Patch, holder: Any, name: str, title: str, function: Callable[..., Any]) -> None:
     """Declares that a method can resume itself. `function` is importable, and calls the original method.
 
     The method must not change its arguments before it enters snapshots().
