@@ -84,7 +84,7 @@ def stock_names(framework):
 class Bench(contextlib.ExitStack):
     """Starts its processes when they are first needed."""
 
-    def __init__(self, framework, overlay):
+    def __init__(self, framework, overlay, env=None):
         super().__init__()
         self.framework, self.overlay = framework, overlay
         self._folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="reitos-frameworks-")))
@@ -95,7 +95,7 @@ class Bench(contextlib.ExitStack):
             shutil.copy(HERE / name, libraries)
         self._env = {**SETTINGS, "FRAMEWORK_PLAN": str(self._plan), "SERVICE_URL": self._uploads.url,
                      "HF_ENDPOINT": self._uploads.url,
-                     "PYTHONPATH": os.pathsep.join([str(libraries), *search_path(overlay)])}
+                     "PYTHONPATH": os.pathsep.join([str(libraries), *search_path(overlay)]), **(env or {})}
 
     @functools.cached_property
     def _server(self):
