@@ -11,6 +11,7 @@ import re
 import stat
 import types
 from collections.abc import Mapping
+from typing import Any
 
 from reitos import _state
 from reitos.autosave.files import events
@@ -29,6 +30,7 @@ State = str | bytes | int
 ENTRIES_MAX = 20_000
 COPY_BYTES_MAX, COPIES_BYTES_MAX = 64 << 10, 1 << 20
 DOWNLOADS = re.compile(r"_?(maybe_)?download|urlretrieve")
+MKDIR = re.compile(r"\bmkdir\s([^;&|<>\n]*)")
 
 
 def is_downloading(frame: types.FrameType | None) -> bool:
@@ -85,6 +87,16 @@ class FirstStates:
         self._note(events.resolved(change.path, follows_link), change, caller)
         if change.target:
             self._note(events.resolved(change.target, False), change, caller)
+
+    def before_program(self, command: Any) -> None:
+        """Notes the folders that a child process is told to make. It may create other paths unnoticed."""
+        words = command if isinstance(command, (list, tuple)) else [command]
+        text = " ".join(os.fsdecode(word) for word in words if isinstance(word, (str, bytes, os.PathLike)))
+        for word in " ".join(MKDIR.findall(text)).split():
+            path = os.path.realpath(word.strip("'\""))
+            while not word.startswith("-") and not os.path.lexists(path):
+                self._note(path, Change(events.NAME, path), None)
+                path = os.path.dirname(path)
 
     def note_created(self, path: str) -> None:
         """Notes a file that native code has just created."""

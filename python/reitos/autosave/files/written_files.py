@@ -356,6 +356,8 @@ class WrittenFiles:
                         self._first.before(change, caller)
                     if is_logged:
                         self._on_change(change, event, args, caller, effect)
+                if (index := events.PROGRAM_EVENTS.get(event)) is not None:
+                    self._first.before_program(args[index])
                 if may_write:
                     self._check_space()
                     self._set_heartbeat()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import dis
 import functools
+import logging
 import os
 import sys
 import threading
@@ -32,7 +33,8 @@ NATIVE_WRITERS = ("torch", "save", 1, "f"), ("safetensors.torch", "save_file", 1
     ("cv2", "imwrite", 0, "filename")
 
 SWITCHES = Patch("open, shutil.rmtree, the file functions of os, os.system, subprocess.Popen, sqlite3.connect",
-                 "Only while a restore imports one of your modules: keeps it from changing files again.")
+                 "Only while a restore imports one of your modules, or a rebuild runs the set-up: keeps them "
+                 "from changing files again.")
 
 
 class Place(NamedTuple):
@@ -47,6 +49,12 @@ class _Active(threading.local):
 
 
 _active = _Active()
+
+
+def apply_everywhere(calls: Calls | None) -> None:
+    """Makes these the calls of this thread, and of every other that has none of its own."""
+    _Active.calls = calls
+    vars(_active).pop("calls", None)
 
 
 def _is_engine(frame: FrameType | None) -> bool:
@@ -82,7 +90,7 @@ class Switch:
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
         calls = _active.calls
-        if calls is None or calls.pid != os.getpid() or _is_engine(sys._getframe(1)):
+        if calls is None or not calls.applies_to(sys._getframe(1)):
             return self.__wrapped__(*args, **named)
         result = calls.call(self.__wrapped__, args, named)
         if type(result) is int and self.__name__ == "open":
@@ -94,6 +102,15 @@ class Switch:
 
     def __hash__(self) -> int:
         return hash(self.__wrapped__)
+
+
+def repair_handlers() -> None:
+    """Keeps the handlers that were made meanwhile from truncating their logs when they open them later."""
+    for reference in list(vars(logging)["_handlerList"]):
+        handler = reference()
+        if isinstance(handler, logging.FileHandler) and type(vars(handler).get("_builtin_open")) is Switch:
+            vars(handler)["_builtin_open"] = vars(handler)["_builtin_open"].__wrapped__
+            handler.mode = handler.mode.replace("w", "a").replace("x", "a")
 
 
 def _flags_of(mode: str) -> int:
@@ -130,6 +147,10 @@ class Calls(FileCalls):
         popen = sys.modules["subprocess"].Popen
         self._places.append(Place(popen, "__init__", popen.__init__, self._wrap_popen(popen.__init__)))
 
+    def applies_to(self, caller: FrameType | None) -> bool:
+        """Returns whether a call from this frame is the program's, and so goes through the view."""
+        return self.pid == os.getpid() and not _is_engine(caller)
+
     def _add(self, wrapper: Any) -> None:
         self._wrapper_of[id(wrapper.__wrapped__)] = wrapper
 
@@ -153,7 +174,7 @@ class Calls(FileCalls):
     def _wrap_popen(self, plain: Function) -> Function:
         @functools.wraps(plain)
         def start(*args: Any, **named: Any) -> None:
-            if _active.calls is not self or self.pid != os.getpid() or self._thread.is_plain:
+            if _active.calls is not self or self._thread.is_plain or not self.applies_to(sys._getframe(1)):
                 plain(*args, **named)
                 return
             is_awaited = sys._getframe(1).f_globals.get("__name__") == "subprocess"  # by run() or call()
@@ -247,7 +268,7 @@ class Calls(FileCalls):
     def adopt(self, module: ModuleType) -> None:
         """Follows the switches that a module has copied during its import."""
         self._places += [Place(module, attribute, value.__wrapped__, value)
-                         for attribute, value in vars(module).items() if type(value) is Switch]
+                         for attribute, value in list(vars(module).items()) if type(value) is Switch]
 
     def turn_on(self) -> None:
         self._search_new_modules()

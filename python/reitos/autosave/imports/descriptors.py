@@ -75,19 +75,19 @@ class Descriptors:
         libc.mmap.restype = ctypes.c_void_p
         libc.mmap.argtypes = ctypes.c_void_p, ctypes.c_size_t, *[ctypes.c_int] * 3, ctypes.c_long
         for line in os.fsdecode(pathlib.Path("/proc/self/maps").read_bytes()).splitlines():
-            if self._view.upper not in line:
+            span, access, offset, *_, copy = line.split(maxsplit=5)
+            if not access.endswith("s") or (path := self._view.shown(copy)) == copy or not os.path.exists(copy):
                 continue
-            span, access, offset, _, _, copy = line.split(maxsplit=5)
-            path = self._view.shown(copy)
-            if not access.startswith("rw") or not access.endswith("s") or not os.path.exists(copy):
-                continue
+            is_writable = access.startswith("rw")
             if not os.path.isfile(path) or os.path.getsize(path) < os.path.getsize(copy):
-                yield path
+                if is_writable:
+                    yield path
                 continue
             low, high = (int(address, 16) for address in span.split("-"))
-            with open(path, "r+b") as file:
-                if libc.mmap(low, high - low, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED | MAP_FIXED,
-                             file.fileno(), int(offset, 16)) != low:
+            protection = mmap.PROT_READ | mmap.PROT_WRITE * is_writable
+            with open(path, "r+b" if is_writable else "rb") as file:
+                if libc.mmap(low, high - low, protection, mmap.MAP_SHARED | MAP_FIXED, file.fileno(),
+                             int(offset, 16)) != low:
                     yield path
 
     def _rebind(self, fd: int, path: str, is_writable: bool, reserved: set[int]) -> None:
@@ -107,9 +107,10 @@ class Descriptors:
         for listing in glob.glob("/proc/self/task/*/children"):
             with contextlib.suppress(OSError):  # the thread has ended
                 for child in pathlib.Path(listing).read_text().split():
-                    yield from self._held_by(child)
+                    yield from self.held_by(child)
 
-    def _held_by(self, pid: str) -> Iterator[str]:
+    def held_by(self, pid: str) -> Iterator[str]:
+        """Yields the files whose copies a process has open for writing."""
         for link in glob.glob(f"/proc/{pid}/fd/*"):
             with contextlib.suppress(OSError):  # it was closed
                 real = os.readlink(link)
@@ -122,11 +123,13 @@ class Descriptors:
         `restored` has the descriptors that a savepoint has opened.
         """
         failures = dict.fromkeys(self._remap(), "its memory map does not fit the file")
-        for database in self._databases:
+        for connection, path, rest, named in self._databases:
+            if path in self._view.created and self._view.shown(path) == path:
+                continue
             try:
-                self._reconnect(*database)
+                self._reconnect(connection, self._view.shown(path), rest, named)
             except sys.modules["sqlite3"].Error as error:
-                failures[database[1]] = str(error)
+                failures[path] = str(error)
         reserved = set(restored)
         for fd, real, is_writable in list(events.file_descriptors()):
             path = self._view.shown(real)

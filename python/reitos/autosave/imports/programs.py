@@ -114,8 +114,7 @@ class Command:
             elif program in SHELLS or program.endswith(".sh"):
                 self._examine(code, folder)
 
-    @staticmethod
-    def _may_exist(word: str, folder: str) -> bool:
+    def _may_exist(self, word: str, folder: str) -> bool:
         path = os.path.expanduser(os.path.expandvars(word))
         if "$" in path or "`" in path:
             return True

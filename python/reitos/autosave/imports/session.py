@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import logging
 import os
 import shutil
 import sys
@@ -25,7 +24,7 @@ from typing import Any
 
 from reitos.autosave.files import events, import_writers
 from reitos.autosave.imports import is_users
-from reitos.autosave.imports.calls import Calls, Switch
+from reitos.autosave.imports.calls import Calls, repair_handlers
 from reitos.autosave.imports.descriptors import Descriptors
 from reitos.autosave.imports.leftovers import Leftovers
 from reitos.autosave.imports.programs import Programs
@@ -56,15 +55,6 @@ def _make_scratch_folder() -> str:
         with contextlib.suppress(OSError):  # the next may be writable
             return os.path.realpath(tempfile.mkdtemp(dir=parent))
     return os.path.realpath(tempfile.mkdtemp(dir=os.curdir))
-
-
-def _repair_handlers() -> None:
-    """Keeps the imports' handlers from truncating their logs when they open them later."""
-    for reference in list(vars(logging)["_handlerList"]):
-        handler = reference()
-        if isinstance(handler, logging.FileHandler) and type(vars(handler).get("_builtin_open")) is Switch:
-            vars(handler)["_builtin_open"] = vars(handler)["_builtin_open"].__wrapped__
-            handler.mode = handler.mode.replace("w", "a").replace("x", "a")
 
 
 class Session:
@@ -150,7 +140,7 @@ class Session:
     def end(self) -> None:
         _current.session = None
         try:
-            _repair_handlers()
+            repair_handlers()
             edited = self._leftovers.edited()
             if not edited:  # else the assignments may be new
                 self._variables.put_back()

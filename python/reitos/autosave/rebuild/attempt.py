@@ -33,6 +33,7 @@ from reitos.autosave.rebuild import copies, graph, loading, workers
 from reitos.autosave.rebuild.follower import Follower
 from reitos.autosave.rebuild.frames import Frames
 from reitos.autosave.rebuild.loading import Loader
+from reitos.autosave.rebuild.outputs import FirstStart
 from reitos.autosave.rebuild.pairing import Pairing
 from reitos.autosave.rebuild.pairs import Mismatch
 from reitos.autosave.rebuild.process import ProcessState
@@ -93,6 +94,7 @@ class Attempt:
         self._steps: list[Step] = []
         self._notes: list[str] = []
         self._follower: Follower
+        self._outputs: FirstStart
         self._verifier: Verifier
 
     @contextlib.contextmanager
@@ -122,6 +124,8 @@ class Attempt:
         self._check(plan)
         self._verifier = Verifier(cell, autosave, cell.witness.store)
         self._follower = Follower(self._steps, cell.code, self)
+        self._outputs = FirstStart(cell, self._running["written"])
+        self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
         cell.notices.show(message("rebuilding", place=autosave.where, why=why), False)
@@ -192,6 +196,7 @@ class Attempt:
 
     def give_up(self, why: str) -> NoReturn:
         self._follower.stop()
+        self._outputs.abandon()
         self._cell.rebuilding.fail(message("rebuild-failed", why=why))
 
     def find_progress(self, step: Step, loop: ast.For) -> int | None:
@@ -246,6 +251,7 @@ class Attempt:
         if cell.ranks and not cell.ranks.agree_to_load(is_last):
             return False
 
+        self._outputs.arrive()
         loader = Loader(pairing, namespace)
         with loader.loading():
             values = {name: loader.slot(variables[name], namespace.get(name, ABSENT)) for name in variables}
@@ -290,7 +296,9 @@ class Attempt:
 
     def _return_files(self, position: Position, loader: Loader) -> None:
         cell = self._cell
-        self._notes += cell.execution.rewind_files(self._running.get("written"), waits_for_command(position))
+        self._outputs.leave(loader.replaced)
+        self._notes += cell.execution.rewind_files(self._running["written"], waits_for_command(position))
+        self._notes += self._outputs.notices
         self._notes += cell.inputs.commit(self._running, self._checkout.saver.ask, self._autosave.parent)
 
     def _start_loop(self, position: Position, levels: list[Level]) -> None:

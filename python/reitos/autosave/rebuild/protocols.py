@@ -5,6 +5,7 @@
 | An array, a tensor or shared memory           | Has its memory written (arrays.py)               |
 | A gap, or the process's plumbing              | Stays, and gets only the program's attributes    |
 | A random generator, a variable of TensorFlow  | Imports the state of a copy, by its own protocol |
+| An open file                                  | Goes on in the saved file (open_logs.py)         |
 | Has a reducer that only fills an empty object | Is filled in the same way                        |
 | Anything else, such as an iterator            | Is replaced, and only their parts are paired     |
 """
@@ -14,16 +15,14 @@ from __future__ import annotations
 import collections
 import copyreg
 import functools
-import io
 import marshal
-import os
 import random
 import sys
 import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.autosave.rebuild import arrays, pairs
+from reitos.autosave.rebuild import arrays, open_logs, pairs
 from reitos.autosave.rebuild.graph import ATOMS, Call, Gap, Instance, Make, Node, is_made, name_of
 from reitos.autosave.rebuild.pairs import Attributes, Builder, Entries, Items, Pair, Part, Replaced
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
@@ -81,13 +80,6 @@ class BitSource(Pair):
         source = builder.value(self.saved.args[0])
         if source is not self.live.bit_generator:
             self.live.bit_generator.state = source.state
-
-
-def _adopt_file(live: Any, saved: Any) -> None:
-    """Makes an open file go on in the saved one, at its position."""
-    live.flush()
-    os.dup2(saved.fileno(), live.fileno(), inheritable=False)
-    live.seek(saved.tell())
 
 
 def _match_random(saved: Call, live: Any) -> Pair | None:
@@ -246,7 +238,7 @@ def _match_call(saved: Call, live: Any) -> Pair | None:
         return pair
     if _is_empty_constructor(saved, live):
         return _match_empty_constructor(saved, live)
-    return _match_random(saved, live) or _match_compiled(saved, live)
+    return open_logs.match(saved, live) or _match_random(saved, live) or _match_compiled(saved, live)
 
 
 def _match_container(saved: Make, live: Any) -> Pair | None:
@@ -281,8 +273,6 @@ def _match_made(saved: Make, live: Any, memories: arrays.Memories) -> Pair | Non
         return _match_container(saved, live)
     if tag == "generator" and class_name(kind) == ("torch._C", "Generator") and str(live.device) == args[0]:
         return Imported(saved, live, lambda live, copy: live.set_state(copy.get_state()))
-    if tag == "file" and is_a(live, io.IOBase) and not live.closed and live.writable() and live.seekable():
-        return Imported(saved, live, _adopt_file)
     return None
 
 

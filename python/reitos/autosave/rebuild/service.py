@@ -26,7 +26,7 @@ from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name, is_a, lookup
 from reitos.state.common.restored import RUNNING_CELL
-from reitos.state.objects import placeholders
+from reitos.state.objects import compressed_logs, placeholders
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -48,7 +48,8 @@ def _has_position(value: Any) -> bool:
     if type(value) is types.GeneratorType:
         return not value.gi_running  # the set-up makes a running one run again
     if is_a(value, io.IOBase):
-        return not value.closed and bool(value.readable())
+        is_compressed = compressed_logs.is_writer(getattr(value, "buffer", value))
+        return not value.closed and (is_compressed or bool(value.readable()))
     return lookup(type(value), "__next__") is not None
 
 

@@ -25,6 +25,7 @@ class Manner(enum.Enum):
 Watcher = Callable[[str, Manner], contextlib.AbstractContextManager[None]]
 
 watcher: Watcher | None = None  # set while a cell runs
+diverter: Callable[[str], str | None] | None = None  # in a rebuild's set-up: may return another path to write
 announced: Event[[object]] = Event()  # a path or a file object, before it is written
 
 
@@ -45,8 +46,14 @@ def announce(patch: Patch, owner: Any, name: str, find_path: Callable[..., objec
     @functools.wraps(plain)
     def writing(*args: Any, **named: Any) -> Any:
         with contextlib.ExitStack() as stack:
+            path = None
             with patch.recording():
-                stack.enter_context(_watching(find_path(*args, **named), manner))
+                path = find_path(*args, **named)
+                stack.enter_context(_watching(path, manner))
+            if (divert := diverter) and isinstance(path, (str, bytes, os.PathLike)):
+                real = divert(os.fsdecode(path)) or path
+                args = tuple(real if value is path else value for value in args)
+                named = {key: real if value is path else value for key, value in named.items()}
             return plain(*args, **named)
 
     patch.replace(owner, name, writing)

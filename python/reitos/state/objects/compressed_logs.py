@@ -179,15 +179,15 @@ def reopen_text_log(writer: Any, options: tuple[Any, ...], attributes: dict[str,
     if type(writer) is substitutes.Lost:
         return writer
     file = io.TextIOWrapper(writer, *options)
-    _skip_byte_order_mark(file)
+    continue_text(file)
     vars(file).update(attributes)
-    _texts.add(file)
     return file
 
 
-def _skip_byte_order_mark(file: Any) -> None:
-    """Python does so itself only for a buffer that can seek, which bz2's and lzma's writers cannot."""
-    if file.buffer.tell() and not file.seekable():
+def continue_text(file: Any) -> None:
+    """Takes the flushed wrapper of a writer that goes on, and keeps it from repeating a byte order mark."""
+    _texts.add(file)
+    if file.buffer.tell():
         file.buffer.write = len
         file.write("")
         file.flush()
@@ -201,14 +201,10 @@ def _take_over(writer: Any, target: Any, progress: dict[str, Any]) -> None:
     _prepared[writer] = writer.tell()
 
 
-def move_progress(saved: Any, live: Any, text: Any = None) -> None:
-    """Makes a prepared writer go on where a reopened one would. `text` is the live one's wrapper, if any."""
-    progress = {name: getattr(saved, name) for name in PROGRESS[class_name(type(saved))]
-                if name not in ("myfileobj", "_closefp")}
-    _take_over(live, target_of(live), progress)
-    if text is not None:
-        _texts.add(text)
-    del _waiting[saved], _prepared[saved]
+def continue_writer(writer: Any, progress: dict[str, Any]) -> None:
+    """Makes a prepared writer go on where a saved one has stopped. Its file must have moved there too."""
+    counters = {name: value for name, value in progress.items() if name not in ("myfileobj", "_closefp")}
+    _take_over(writer, target_of(writer), counters)
 
 
 def resume() -> None:

@@ -192,7 +192,7 @@ class _PaddedLines:
         return next(self.lines)
 
 
-def _csv_parts(owner: Any) -> tuple[Any, dict[str, Any]]:
+def csv_parts(owner: Any) -> tuple[Any, dict[str, Any]]:
     """A reader's iterator or a writer's write(), and the dialect."""
     held = [x for x in gc.get_referents(owner) if x is not owner.dialect and not isinstance(x, (type, list))]
     if len(held) != 1:
@@ -203,7 +203,7 @@ def _csv_parts(owner: Any) -> tuple[Any, dict[str, Any]]:
 def _csv_writer(writer: Any) -> Reduced:
     if substitutes.is_closed(writer):
         return substitutes.closed_handle(writer, "a CSV writer")
-    return reopen_csv_writer, _csv_parts(writer)
+    return reopen_csv_writer, csv_parts(writer)
 
 
 def reopen_csv_writer(write: Callable[[str], object], dialect: dict[str, Any]) -> Any:
@@ -211,7 +211,7 @@ def reopen_csv_writer(write: Callable[[str], object], dialect: dict[str, Any]) -
 
 
 def _csv_reader(reader: Any) -> Reduced:
-    lines, dialect = _csv_parts(reader)
+    lines, dialect = csv_parts(reader)
     if type(lines) is _PaddedLines:
         lines = lines.lines
     if substitutes.is_closed(lines):

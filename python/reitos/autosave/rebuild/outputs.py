@@ -1,0 +1,214 @@
+"""Shows a repeated set-up the run's outputs as they were at the first start (docs/internals/rebuilding.md).
+
+The normal path: enter() puts the process in a FirstView, arrive() ends that at the loop, and leave() decides
+which fresh names give way to saved ones. When the undo has returned the files to the savepoint, what the set-up
+has left open is connected to them, and its copies are removed. All ranks must call enter() and leave().
+
+No output is moved or changed before the undo. After a failure, abandon() removes what the set-up has created
+beside the outputs. After a kill, the next enter() sets that aside. enter() and leave() raise NotResumable.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import json
+import os
+import shutil
+from typing import TYPE_CHECKING, Any
+
+from reitos.autosave import NotResumable
+from reitos.autosave.checks import evidence
+from reitos.autosave.checks.outputs import is_result
+from reitos.autosave.files import events, file_clock, first_states, import_writers
+from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State
+from reitos.autosave.files.nodes import FILE
+from reitos.autosave.files.plan import kept_link
+from reitos.autosave.files.records import Changes
+from reitos.autosave.files.rewind import shown
+from reitos.autosave.rebuild import fresh_names, open_logs
+from reitos.autosave.rebuild.diversion import Diversion
+from reitos.autosave.rebuild.first_view import RunOutputs, read_journal
+from reitos.autosave.rebuild.fresh_names import EVENTS_MARK
+from reitos.autosave.setup.overlay import COPY_BYTES_MAX
+from reitos.state.common.restored import abridged
+from reitos.state.objects.open_files import Reopened
+from reitos.state.process.moved_folder import after_arrival
+from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.autosave.running_cell import RunningCell
+
+
+def _is_kept_from_set_up(path: str, ignored: set[str]) -> bool:
+    """Returns False for temporary files, libraries' settings and the run's own records, which stay real."""
+    return path not in ignored and is_result(path.replace("tfevents", ""))
+
+
+def _list(paths: list[str]) -> str:
+    return str(abridged(list(map(shown, paths))))
+
+
+class FirstStart:
+    """`written` is the savepoint's result of Execution.capture_files(). For the main thread."""
+
+    def __init__(self, cell: RunningCell, written: dict[str, Any]) -> None:
+        self._files = cell.files
+        self._gather = cell.execution.gather
+        self._written = written
+        self._log = self._files.find_log(written["log"])
+        self._folder = ""  # the scratch folder of all ranks
+        self._outputs = RunOutputs({}, [], [])
+        self._diversion: Diversion | None = None
+        self._has_arrived = False
+        self.notices: list[str] = []  # complete once the files have returned
+
+    # ---- before the set-up ----
+
+    def enter(self) -> None:
+        """Hides the run's outputs from the program. Call it just before the program's first line."""
+        try:
+            self._files.end_runs()
+            changes = evidence.read_log(self._log, None) or Changes()
+            states = self._read_states(changes)
+            own = self._make_own_folder(changes)
+            self._agree(own, states, changes)
+            diversion = Diversion(self._folder, own, self._outputs)
+            self._show_first_contents(diversion, states, changes)
+            self._gather("first start shown", [])
+            self._diversion = diversion
+            diversion.start(self._outputs)
+        except OSError as error:
+            raise NotResumable(message("set-up-files-failed", why=error)) from error
+        self._files.binding.subscribe(self._on_binding)
+
+    def _read_states(self, changes: Changes) -> dict[str, State]:
+        states = first_states.read_saved(self._written.get("first"), changes)
+        for path in map(after_arrival, self._written["signatures"]):
+            if path not in states and not first_states.origin_of(path, states):  # as in an older savepoint
+                states[path] = CREATED
+        return states
+
+    def _make_own_folder(self, changes: Changes) -> str:
+        """Returns the name of this process's scratch folder, after clearing up for killed set-ups."""
+        parent = os.path.realpath(self._files.make_scratch_folder(self._written["log"]))
+        for stale in glob.glob(os.path.join(glob.escape(parent), "*")):
+            started_ns = int(os.path.basename(stale).partition("-")[0])
+            if started_ns > max(changes.runs, default=0):  # else the run has gone on since, with those files
+                fresh_names.set_aside(self._created_results(stale))
+            shutil.rmtree(stale, ignore_errors=True)
+        return os.path.join(parent, f"{file_clock.now()}-{os.getpid()}")
+
+    def _agree(self, own: str, states: dict[str, State], changes: Changes) -> None:
+        """Merges the outputs of all ranks, and chooses the first rank's scratch folder for their view."""
+        ignored = self._files.ignored
+        paths = {*states, *changes.names, *map(after_arrival, self._written["signatures"])}
+        known = sorted(path for path in paths if _is_kept_from_set_up(path, ignored))
+        origins = {path: str(states[path]) for path in known if states.get(path) in (CREATED, DOWNLOADED)}
+        since_ns = file_clock.barrier()
+        for path in known:  # a file server's clock may be ahead
+            with contextlib.suppress(OSError):  # it is gone
+                since_ns = max(since_ns, os.lstat(path).st_ctime_ns)
+        mine = RunOutputs(origins, known, sorted(changes.names.keys() & known), since_ns)
+        posts = [json.loads(post) for post in self._gather("first start", [json.dumps([own, mine.dumps()])])]
+        for theirs in (RunOutputs.loads(text) for _, text in posts):
+            self._outputs.origins.update(theirs.origins)
+            self._outputs.known += theirs.known
+            self._outputs.logged += theirs.logged
+        self._outputs.since_ns = since_ns
+        first = next(folder for folder, _ in posts if os.path.isdir(os.path.dirname(folder)))  # on this host
+        self._folder = first + "-view"
+
+    def _show_first_contents(self, diversion: Diversion, states: dict[str, State], changes: Changes) -> None:
+        """Puts the first contents of the files that existed before the run into the view, where known."""
+        view = diversion.view
+        for path in set(self._outputs.known).intersection([*states, *changes.names]):
+            if first_states.origin_of(path, self._outputs.origins):
+                continue
+            contents = self._first_contents(path, states.get(path), changes)
+            if contents is not None:
+                os.makedirs(view.upper + os.path.dirname(path), exist_ok=True)
+                with open(view.upper + path, "wb") as file:
+                    file.write(contents)
+                with contextlib.suppress(FileNotFoundError):  # the run has deleted it
+                    shutil.copymode(path, view.upper + path)
+
+    def _first_contents(self, path: str, state: State | None, changes: Changes) -> bytes | None:
+        """Returns None if they are unknown or too large, or if the file still has them."""
+        if isinstance(state, (str, bytes)):
+            return state if isinstance(state, bytes) else None
+        source, size = path, state
+        name = changes.names.get(path)
+        if name is not None and name.was is not None and name.was.kind == FILE and self._log:
+            original = changes.originals[name.was.inode]
+            if original.is_database:
+                return None
+            size = name.was.size if size is None else size
+            source = kept_link(original, self._log) or path
+            if original.copy:
+                source = os.path.join(self._log, original.copy)
+        if size is None or size > COPY_BYTES_MAX or not os.path.isfile(source):
+            return None
+        if source == path and os.path.getsize(path) <= size:
+            return None
+        with open(source, "rb") as file:
+            return file.read(size)
+
+    def _created_results(self, folder: str) -> list[str]:
+        created = [path for path in read_journal(folder) if _is_kept_from_set_up(path, self._files.ignored)]
+        return fresh_names.select_made_up(created)
+
+    # ---- after it ----
+
+    def arrive(self) -> None:
+        """Shows this process the real files again. Call it at the loop, before any object is loaded."""
+        if self._diversion is not None and not self._has_arrived:
+            self._has_arrived = True
+            try:
+                open_logs.end_set_up()
+            finally:
+                self._diversion.stop()
+
+    def abandon(self) -> None:
+        """Removes what a failed set-up has created. Call it just before the process replaces itself."""
+        if self._diversion is not None:  # its view stays, since the set-up's threads and workers still run
+            fresh_names.remove(self._created_results(self._folder), {})
+            with contextlib.suppress(OSError):  # another rank is doing so, or else the next enter() reports it
+                fresh_names.set_aside(self._created_results(self._folder))
+
+    def leave(self, replaced: dict[str, str]) -> None:
+        """Prepares for the undo, once the objects are loaded.
+
+        `replaced` maps each fresh string that the load has overwritten to the saved one.
+        """
+        assert self._diversion is not None
+        self.arrive()
+        view = self._diversion.view
+        self._diversion.release_workers()
+        names = [os.path.basename(path) for path in read_journal(self._folder)]
+        pairs = [pair for pair in fresh_names.substitutions(replaced) if any(pair[0] in name for name in names)]
+        posts = self._gather("first start left", [json.dumps(pair) for pair in pairs])
+        all_pairs = fresh_names.substitutions(dict(map(json.loads, posts)))
+        view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(read_journal(self._folder))
+        if broken := open_logs.settle_writers(view, self._diversion.descriptors.native):
+            raise NotResumable(message("set-up-writer-not-continued", files=_list(broken)))
+
+    def _on_binding(self, reopened: list[Reopened]) -> None:
+        """Connects what is open, and removes what the set-up has made in vain. Raises OSError."""
+        diversion, self._diversion = self._diversion, None
+        if diversion is None:
+            return
+        view = diversion.view
+        created = read_journal(self._folder)
+        in_use = events.open_for_writing()
+        fresh_names.bring_missing(view.moves, created)
+        for path, why in diversion.connect(import_writers.descriptors_of(reopened)).items():
+            self.notices.append(message("set-up-file-disconnected", path=shown(path), why=why))
+        open_logs.move_to_ends(view)
+        in_use.update(self._gather("first start connected", sorted(in_use.intersection(created))))
+        repeated = [path for path in created if EVENTS_MARK in path and path not in in_use]
+        if remaining := fresh_names.remove({*view.moves, *repeated}, view.moves):
+            self.notices.append(message("set-up-folder-remains", paths=_list(remaining)))
+        self._gather("first start removed", [])
+        diversion.remove_own_folder()
+        shutil.rmtree(self._folder, ignore_errors=True)  # the undo log takes with it what remains

@@ -1,0 +1,270 @@
+"""A set-up that runs again sees the outputs as at the first start, cannot harm them, and its logs go on."""
+
+import contextlib
+import json
+import subprocess
+
+import pytest
+from cuda_double import ML_PYTHON
+from logging_programs import KILLED, LoggingRun, program, read_exactly
+from waiting import scaled
+
+CHECKPOINT = """
+    pathlib.Path(out, f"step{step}.pt").write_text(str(step))
+    pathlib.Path(out, "last.pt").write_text(str(step))
+    print(step, file=log)
+"""
+WORKER = """
+import ctypes
+def work(connection, log):
+    ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # it is killed with its parent
+    log = log or open("out/worker.log", "w")
+    print("worker's header", file=log, flush=True)
+    connection.send(os.path.exists("out/last.pt"))
+    for step in iter(connection.recv, None):
+        connection.send(os.path.exists("out/last.pt"))
+    print("worker's end", file=log, flush=True)
+"""
+
+
+def with_worker(method, log):
+    return program(f"""
+        out = "out"
+        os.mkdir(out)
+        log = open("out/log.txt", "w", buffering=1)
+        ours, theirs = multiprocessing.Pipe()
+        worker = multiprocessing.get_context("{method}").Process(target=work, args=(theirs, {log}))
+        worker.start()
+        theirs.close()
+        assert not ours.recv()
+    """, CHECKPOINT + "    ours.send(step)\n    assert ours.recv()", """
+        ours.send(None)
+        worker.join()
+        print("end", file=log)
+    """, WORKER)
+
+
+PROGRAMS = {
+    "refusing": program("""
+        out = "runs/one"
+        assert not os.path.exists("runs") and not glob.glob("**/*.pt", recursive=True)
+        os.makedirs(out)
+        assert not os.listdir(out)
+        log = open(f"{out}/log.txt", "x")
+        print("header", file=log)
+        table = csv.writer(open(f"{out}/table.csv", "w", newline="", encoding="utf-8-sig"))
+        table.writerow(["step"])
+        logging.basicConfig(filename=f"{out}/run.log", filemode="w", level=logging.INFO)
+        logging.getLogger().addHandler(logging.FileHandler(f"{out}/late.log", "w", delay=True))
+        assert sorted(os.listdir(out)) == ["log.txt", "run.log", "table.csv"]
+    """, CHECKPOINT + "    table.writerow([step])\n    logging.info(step)"),
+    "time stamp": program("""
+        out = pathlib.Path("runs", f"run-{time.time_ns()}")
+        (out / "samples").mkdir(parents=True)
+        (out / "config.json").write_text("{}")
+        subprocess.run(["cp", "train.py", out / "copy.txt"], check=True)
+        (out / "copy.txt").write_text("")
+        log = open(out / "log.txt", "w")
+        print("header", file=log)
+        logging.basicConfig(filename=f"log-{time.time_ns()}.txt", level=logging.INFO)
+        logging.getLogger().addHandler(logging.FileHandler(out / "run.log"))
+        logging.info("start")
+    """, CHECKPOINT + "    logging.info(step)"),
+    "counter": program("""
+        out = f"runs/exp{len(os.listdir('runs'))}"
+        os.mkdir(out)
+        os.chdir(out)
+        out, log = ".", open("log.txt", "a")
+        assert os.getcwd().endswith("runs/exp1") and os.listdir() == ["log.txt"]
+        os.chdir("../..")
+        out = "runs/exp1"
+    """, CHECKPOINT, files={"runs/exp0/last.pt": "older"}),
+    "working directory": program("""
+        folder = f"outputs/{time.time_ns()}/{time.time_ns()}"
+        os.makedirs(folder)
+        os.chdir(folder)
+        assert not os.listdir()
+        out, log = os.getcwd(), open("log.txt", "w")
+        logging.basicConfig(filename="run.log", level=logging.INFO)
+    """, CHECKPOINT + "    logging.info(step)\n    pathlib.Path('relative.txt').write_text(str(step))"),
+    "mapped data": program("""
+        import numpy
+        out = "out"
+        os.mkdir(out)
+        numpy.arange(8).tofile("out/tokens.bin")
+        tokens = numpy.memmap("out/tokens.bin", int, "r")
+        results = numpy.memmap("out/results.bin", int, "w+", shape=8)
+        lines = open("train.py")
+        next(lines)
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT + "    results[step] = tokens[step] + len(next(lines))", "results.flush()"),
+    "clearing": program("""
+        out = "out"
+        assert pathlib.Path("out/last.pt").read_text() == "older"
+        shutil.rmtree(out)
+        os.mkdir(out)
+        assert not os.listdir(out)
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT, files={"out/last.pt": "older", "out/other/a.txt": "a"}),
+    "first contents": program("""
+        out = "."
+        assert sorted(glob.glob("*.pt")) == ["last.pt"] and pathlib.Path("last.pt").read_text() == "older"
+        assert pathlib.Path("all.csv").read_text() == "older row\\n"
+        assert pathlib.Path("late.txt").read_text() == "older"
+        log = open("all.csv", "a", buffering=1)
+        print("header", file=log)
+    """, CHECKPOINT + "    if step > 2: pathlib.Path('late.txt').write_text(str(step))",
+        files={"last.pt": "older", "all.csv": "older row\n", "late.txt": "older"}),
+    "commands": program("""
+        out = "out"
+        os.system("rm -rf out")
+        subprocess.run(["mkdir", "out"], check=True)
+        subprocess.run("echo data > out/data.txt", shell=True, check=True)
+        assert open("out/data.txt").read() == "data\\n"
+        pathlib.Path("out/config.json").write_text("{}")
+        assert subprocess.check_output(["cat", "out/config.json"]) == b"{}"
+        subprocess.run([sys.executable, "-c", "open('out/tokens.bin', 'w').write('12')"], check=True)
+        assert os.path.getsize("out/tokens.bin") == 2 and not glob.glob("out/*.pt")
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT),
+    "atomic writes": program("""
+        import tempfile
+        out = "out"
+        os.mkdir("staging")
+        pathlib.Path("staging/last.pt").write_text("initial")
+        os.rename("staging", out)
+        with tempfile.NamedTemporaryFile("w", dir=out, delete=False) as file:
+            file.write("second")
+        os.replace(file.name, "out/last.pt")
+        with tempfile.TemporaryDirectory() as folder:
+            pathlib.Path(folder, "a").write_text("third")
+            shutil.move(f"{folder}/a", "out/last.pt")
+        assert os.listdir(out) == ["last.pt"] and open("out/last.pt").read() == "third"
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT),
+    "redirected": program("""
+        out = "out"
+        os.mkdir(out)
+        sys.stdout = log = open("out/log.txt", "w")
+        print("header")
+        os.dup2(os.open("out/errors.txt", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 20)
+        os.write(20, b"header")
+    """, CHECKPOINT + "    print('printed')\n    os.write(20, b'%d' % step)", "log.flush()"),
+    "database": program("""
+        import sqlite3
+        out = "out"
+        os.mkdir(out)
+        log = open("out/log.txt", "w")
+        database = sqlite3.connect("out/rows.db")
+        database.execute("create table rows (step)")
+    """, CHECKPOINT + "    database.execute('insert into rows values (?)', [step])\n    database.commit()", """
+        print(database.execute("select * from rows").fetchall(), file=log)
+        database.close()
+        os.remove("out/rows.db")
+    """),
+    "download": program("""
+        out = "out"
+        os.makedirs("out/data", exist_ok=True)
+        if not os.path.exists("out/data/set.txt"):
+            download()
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT, definitions="""
+        def download():
+            assert not os.access("cue-kill", os.F_OK), "downloaded again"
+            pathlib.Path("out/data/set.txt").write_text("data")
+    """),
+    "forked worker": with_worker("fork", "log"),
+    "spawned worker": with_worker("spawn", "None"),
+}
+IN_CI = "refusing", "time stamp"
+KILLED_SET_UPS = "time stamp", "clearing", "commands", "first contents", "mapped data"
+
+
+@pytest.fixture
+def run():
+    with contextlib.closing(LoggingRun()) as made:
+        yield made
+
+
+def cases(names, in_ci=IN_CI):
+    return [name if name in in_ci else pytest.param(name, marks=pytest.mark.extended) for name in names]
+
+
+@pytest.mark.parametrize("name", cases(PROGRAMS))
+def test_files_end_as_in_plain_python(run, name):
+    run.write(PROGRAMS[name])
+    run.attempt(rc=KILLED)
+    run.finish("rebuild")
+    run.assert_plain_files()
+
+
+@pytest.mark.parametrize("name", cases(KILLED_SET_UPS, ["clearing"]))
+def test_killed_set_up_leaves_the_outputs_and_the_run_continues_twice(run, name):
+    run.write(PROGRAMS[name])
+    run.attempt(rc=KILLED)
+    before = read_exactly(run.work)
+    assert "set up" in run.attempt("rebuild", rc=KILLED, cue="kill").out
+    after = read_exactly(run.work)
+    assert {path: after.get(path) for path in before if path.name != "tokens.bin"} \
+        == {path: state for path, state in before.items() if path.name != "tokens.bin"}  # a child rewrites it
+    run.attempt("rebuild", rc=KILLED, cue="again")
+    run.finish("rebuild", first_step=6)
+    run.assert_plain_files()
+
+
+@pytest.mark.extended
+def test_failed_set_up_leaves_no_folder(run):
+    run.write(PROGRAMS["time stamp"])
+    run.attempt(rc=KILLED)
+    before = read_exactly(run.work)
+    assert run.attempt("rebuild", rc=1, cue="raise").out.count("set up") == 2  # it then starts plainly
+    assert before.items() <= read_exactly(run.work).items()
+    assert len(list(run.work.glob("runs/*"))) == len(list(run.work.glob("log-*"))) == 2
+
+
+@pytest.mark.extended
+def test_writer_that_cannot_go_on_is_named(run):
+    run.write(program("""
+        import zlib
+        log, packer = open("log.gz", "wb"), zlib.compressobj(wbits=31)
+    """, "log.write(packer.compress(b'row'))", "log.write(packer.flush())"))
+    run.attempt(rc=KILLED)
+    assert "leaves log.gz open" in run.attempt("rebuild").err
+
+
+READ_EVENTS = """
+import glob, json
+from tensorboard.backend.event_processing.event_file_loader import LegacyEventFileLoader
+events = [event for path in sorted(glob.glob("runs/**/*tfevents*", recursive=True))
+          for event in LegacyEventFileLoader(path).Load()]
+print(json.dumps(sorted([value.tag, event.step] for event in events for value in event.summary.value)))
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("folder", ["'runs/fixed'", "f'runs/{time.time_ns()}'"])
+@pytest.mark.parametrize("library", ["torch.utils.tensorboard", "tensorboardX"])
+def test_tensorboard_and_checkpoints_of_torch(run, library, folder):
+    run.python = ML_PYTHON
+    if subprocess.run([ML_PYTHON, "-c", f"import {library}"], env=run.env, check=False).returncode:
+        pytest.skip(f"{library} is not installed")
+    run.write(program(f"""
+        out = {folder}
+        writer = SummaryWriter(out)
+        writer.add_scalar("initial", 1, 0)
+        assert not os.path.exists(f"{{out}}/last.pt")
+        torch.save(-1, f"{{out}}/last.pt")
+        assert torch.load(f"{{out}}/last.pt") == -1
+    """, """
+        assert torch.load(f"{out}/last.pt") == step - 1
+        torch.save(step, f"{out}/last.pt")
+        writer.add_scalar("loss", step, step)
+        writer.add_scalars("parts", {"a": step}, step)
+        writer.flush()
+    """, "writer.close()", f"import torch\nfrom {library} import SummaryWriter"))
+    run.attempt(rc=KILLED)
+    run.finish("rebuild")
+    plain, rebuilt = (json.loads(subprocess.check_output([ML_PYTHON, "-c", READ_EVENTS], cwd=top, text=True,
+                                                         timeout=scaled(300))) for top in (run.plain, run.work))
+    assert rebuilt == plain and len(plain) == 17
+    assert len([path for path in (run.work / "runs").iterdir() if "after-savepoint" not in path.name]) == 1
