@@ -63,7 +63,9 @@ def new_module(cls: type) -> Any:
 def fill_module(module: Any, state: tuple[dict[str, Any], Any]) -> None:
     names, (attributes, fsdp_state) = _attribute_names(), state
     vars(module).update((names.get(name, name), value) for name, value in attributes.items())
-    importlib.import_module(STATES)._insert_module_state(module, fsdp_state)
+    states = importlib.import_module(STATES)
+    states._module_state_mapping.pop(module, None)  # of a module that the set-up has made
+    states._insert_module_state(module, fsdp_state)
 
 
 def parameter_attributes(parameter: Any) -> dict[str, Any]:
