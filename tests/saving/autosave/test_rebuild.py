@@ -98,6 +98,35 @@ PROGRAMS = {
         model = Model()
         print("result", [train(model, start) for start in (0, 4, 8)])
         """,
+    "gap of each epoch": """
+        import socket
+        def main():
+            model, total = Model(), 0
+            for epoch in range(3):
+                with socket.socket() as link:
+                    for index in range(4):
+                        total += model.step() + (link.fileno() > 0)
+                        cues(4 * epoch + index)
+                total *= 2
+            print("result", total)
+        main()
+        """,
+    "state outside the attributes": """
+        import ctypes, mmap
+        class Sums(ctypes.Structure):
+            _fields_ = [("loss", ctypes.c_double)]
+        def main():
+            model, sums, memory, libc = Model(), Sums(), mmap.mmap(-1, 16), ctypes.CDLL(None)
+            with multiprocessing.get_context("fork").Manager() as manager:
+                table = manager.dict(steps=0)
+                for count in range(12):
+                    sums.loss += model.step()
+                    memory.write(bytes([libc.abs(-count)]))
+                    table["steps"] += 1
+                    cues(count)
+                print("result", sums.loss, memory[:], table["steps"])
+        main()
+        """,
     "generator": """
         class Engine:
             def epoch(self, start):
@@ -148,8 +177,12 @@ def run_plainly(cli):
 
 
 def kill(cli, source, head=HEAD):
+    """Returns the first attempt. Its output goes to files, since its workers would keep a pipe open."""
     (cli.work / "train.py").write_text(head + textwrap.dedent(source))
-    return cli(*RUN, rc=-signal.SIGKILL)
+    with open(cli.home / "out", "w") as out, open(cli.home / "err", "w") as err:
+        first = cli(*RUN, rc=-signal.SIGKILL, stdout=out, stderr=err)
+    first.out, first.err = (cli.home / "out").read_text(), (cli.home / "err").read_text()
+    return first
 
 
 def assert_rebuilt(cli, done):
@@ -246,11 +279,21 @@ def test_edited_script_with_gaps_runs_plainly(cli):
     assert results(second.out) == run_plainly(cli)
 
 
-def test_iterator_that_cannot_be_saved_is_no_gap(cli):
-    first = kill(cli, """
-        import subprocess
-        model = Model()
-        lines = subprocess.Popen(["seq", "0", "11"], stdout=subprocess.PIPE).stdout
+SOURCES = {
+    "pipe": 'subprocess.Popen(["seq", "0", "11"], stdout=subprocess.PIPE).stdout',
+    "queue": "threading.Thread(target=produce, daemon=True).start() or iter(waiting.get, None)",
+}
+
+
+@pytest.mark.parametrize("name", SOURCES)
+def test_source_that_would_start_over_is_no_gap(cli, name):
+    first = kill(cli, f"""
+        import queue, subprocess, threading
+        model, waiting = Model(), queue.Queue(2)
+        def produce():
+            for item in *range(12), None:
+                waiting.put(item)
+        lines = {SOURCES[name]}
         for line in lines:
             loss = int(line) * model.step()
             cues(int(line))

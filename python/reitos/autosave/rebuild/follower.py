@@ -185,7 +185,6 @@ class Follower:
     def _offer(self, stop: ast.stmt | None) -> bool:
         """Returns whether the savepoint was loaded."""
         visit = self._visits[-1]
-        visit.level.frame.f_trace_opcodes = False
         self.copies.suspend()
         self._is_deciding = True
         sys.settrace(None)

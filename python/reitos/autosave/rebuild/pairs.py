@@ -183,7 +183,7 @@ class Unsaved(Attributes):
         super().write(builder)
         if self.saved.exported:
             method, state = self.saved.exported
-            getattr(self.live, method)(builder.value(state))
+            gaps.import_state(self.live, method, builder.value(state))
 
 
 class Items(Pair):

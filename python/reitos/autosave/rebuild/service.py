@@ -12,21 +12,18 @@ found no other for a while, and such a savepoint can only be rebuilt too.
 from __future__ import annotations
 
 import contextlib
-import io
 import time
 import types
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from reitos.autosave import NotResumable
-from reitos.autosave.obstacles import LOOPS
 from reitos.autosave.rebuild import ways, workers
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
-from reitos.state.common.reflection import class_name, is_a, lookup
-from reitos.state.common.restored import RUNNING_CELL
-from reitos.state.objects import compressed_logs, placeholders
+from reitos.state.common.reflection import class_name
+from reitos.state.objects import placeholders
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -41,16 +38,6 @@ UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 NAMES_MAX = 20
-
-
-def _has_position(value: Any) -> bool:
-    """Returns whether the object gives items in an order, so that a fresh one would repeat them."""
-    if type(value) is types.GeneratorType:
-        return not value.gi_running  # the set-up makes a running one run again
-    if is_a(value, io.IOBase):
-        is_compressed = compressed_logs.is_writer(getattr(value, "buffer", value))
-        return not value.closed and (is_compressed or bool(value.readable()))
-    return lookup(type(value), "__next__") is not None
 
 
 class Rebuilding:
@@ -164,10 +151,12 @@ class Rebuilding:
         if needs.find_missing({name: missing[name] for name in missing if not library_state.is_entry(name)}):
             return None
         reached = list(needs.list_gaps())
-        if any(_has_position(gap.trail[-1]) for _, gap in reached):
+        if not all(gap.is_renewable for _, gap in reached):
             return None
-        classes = [(name, type(gap.trail[-1])) for name, gap in reached]
-        names = dict.fromkeys(f"{name if name != RUNNING_CELL else LOOPS} ({class_name(kind)[1]})"
+        labels = needs.search().labels
+        classes = [(next(filter(None, map(labels.get, map(id, gap.trail))), name), type(gap.trail[-1]))
+                   for name, gap in reached]
+        names = dict.fromkeys(f"{name} ({class_name(kind)[1]})"
                               for name, kind in classes if kind is not types.GeneratorType)
         kinds = {".".join(map(str, class_name(kind))) for _, kind in classes}
         return Gaps(why, tuple(names)[:NAMES_MAX], tuple(sorted(kinds)))

@@ -25,6 +25,7 @@ class Gap:
     is_certain: bool = True  # False for what a library holds for itself, and may never use again
     holder: object = None  # the innermost object on the trail that is no container
     only_through: tuple[str, ...] = ()  # if any: the only methods of the part that fail
+    is_renewable: bool = False  # a fresh one may take its place, because no known state would be lost
 
     @property
     def owner(self) -> str:

@@ -6,12 +6,17 @@ gets a placeholder. The functions below "called by images" are part of the store
 
 from __future__ import annotations
 
+import ctypes
 import functools
+import io
+import mmap
+import types
 from typing import Any
 
-from reitos.state.common.reflection import MRO, class_name, lookup
+from reitos.state.common.errors import Unsaveable
+from reitos.state.common.reflection import MRO, class_name, is_a, lookup
 from reitos.state.common.saved_as import AS_REDUCE, How
-from reitos.state.objects import attributes, substitutes
+from reitos.state.objects import attributes, compressed_logs, substitutes
 
 # The objects of these modules belong to one process: descriptors, locks, threads and what coordinates them.
 PLUMBING_MODULES = {"_thread", "threading", "queue", "multiprocessing", "_multiprocessing", "subprocess",
@@ -25,6 +30,11 @@ OTHER_PLUMBING = {("weakref", "finalize")}
 PAYLOAD = {"_obj", "queue", "unfinished_tasks", "_flag"}
 # The methods with which an object exports and imports its state.
 PROTOCOLS = ("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate")
+MEMORY, PROXY = "<memory>", "<proxy>"  # in place of such a method; these are stored
+MEMORY_BYTES_MAX = 256 << 20
+MANAGED_DATA = {"dict", "list", "Value", "Array", "Namespace"}  # the kinds of a manager's objects
+
+Exported = tuple[str, object]  # the method that imports a state, and that state
 
 
 def _is_plumbing_class(kind: type) -> bool:
@@ -52,27 +62,87 @@ def select_payload(value: object, held: dict[str, Any]) -> dict[str, Any]:
             if name in PAYLOAD or (is_derived and not is_log and not name.startswith("_"))}
 
 
-def _export_state(value: Any) -> tuple[str, object] | None:
-    """Returns the name of the method that imports the object's state, and that state, if it has a protocol."""
-    for getter, setter in PROTOCOLS:
+def _has_position(value: Any) -> bool:
+    """Returns whether the object gives items in an order, so that a fresh one would repeat them."""
+    if type(value) is types.GeneratorType:
+        return not value.gi_running  # the set-up makes a running one run again
+    if is_a(value, io.IOBase):
+        is_compressed = compressed_logs.is_writer(getattr(value, "buffer", value))
+        return not value.closed and (is_compressed or bool(value.readable()))
+    return lookup(type(value), "__next__") is not None
+
+
+def _is_proxy(value: object) -> bool:
+    return ("multiprocessing.managers", "BaseProxy") in map(class_name, MRO(type(value)))
+
+
+def _holds_only_data(kind: Any) -> bool:
+    """Returns whether a type of ctypes has no pointers, which would be those of this process."""
+    if issubclass(kind, ctypes.Array):
+        return _holds_only_data(kind._type_)
+    if issubclass(kind, (ctypes.Structure, ctypes.Union)):
+        return all(_holds_only_data(field[1]) for field in getattr(kind, "_fields_", ()))
+    return issubclass(kind, ctypes._SimpleCData) and vars(kind).get("_type_", "") in tuple("cubBhHiIlLqQfdg?")
+
+
+def _export_memory(value: Any) -> Exported:
+    """Raises Unsaveable if there is too much."""
+    view = memoryview(value)
+    position = value.tell() if type(value) is mmap.mmap else None
+    if not view.readonly and view.nbytes > MEMORY_BYTES_MAX:
+        raise Unsaveable("it is too large")
+    return MEMORY, (b"" if view.readonly else bytes(value), position)
+
+
+def _export_state(value: Any) -> Exported | None:
+    """Returns the state that the object has outside its attributes, if there is a way to get it."""
+    if _is_proxy(value):
+        if value._token.typeid in ("Queue", "JoinableQueue") and value.qsize():
+            raise Unsaveable("it has items")
+        return (PROXY, value._getvalue()) if value._token.typeid in MANAGED_DATA else None
+    if type(value) is mmap.mmap or _holds_only_data(type(value)):
+        return _export_memory(value)
+    for getter, setter in () if is_plumbing(value) else PROTOCOLS:
         if callable(lookup(type(value), getter)) and callable(lookup(type(value), setter)):
-            try:
-                return setter, getattr(value, getter)()
-            except Exception:  # noqa: BLE001 - the object is then a gap like any other, and is named as one
-                return None
+            return setter, getattr(value, getter)()
     return None
 
 
-def describe(value: object, path: str, why: str) -> How:
-    """Returns how the encoder writes the gap."""
+def import_state(value: Any, method: str, state: Any) -> None:
+    """Gives a fresh object what the saved one has exported. It raises what the object raises."""
+    if method == MEMORY:
+        content, position = state
+        if content:
+            memoryview(value).cast("B")[:] = content
+        if position is not None:
+            value.seek(position)
+    elif method != PROXY:
+        getattr(value, method)(state)
+    elif type(state) is dict:
+        value.clear()
+        value.update(state)
+    elif value._token.typeid in ("list", "Array"):
+        value[:] = state
+    elif value._token.typeid == "Value":
+        value.set(state.value)
+    else:
+        for name, attribute in vars(state).items():
+            setattr(value, name, attribute)
+
+
+def describe(value: object, path: str, why: str) -> tuple[How, bool]:
+    """Returns how the encoder writes the gap, and whether a fresh object can take its place."""
     held = attributes.snapshot(value)
-    exported = None
     if is_plumbing(value):
         held = select_payload(value, held)
-    else:
+    try:
         exported = _export_state(value)
+        is_renewable = exported is not None or not _has_position(value)
+    except Exception:  # noqa: BLE001 - it has state that cannot be had, so the savepoint is refused
+        exported, is_renewable = None, False
     kind = ".".join(map(str, class_name(type(value))))
-    return AS_REDUCE, (gap, (path, str.__str__(why), kind), (held, exported), None, None, ignore_contents)
+    reduced = gap, (path, str.__str__(why), kind), (held, exported), None, None, ignore_contents
+    return (AS_REDUCE, reduced), is_renewable
 
 
 def is_described_by(how: How) -> bool:

@@ -198,12 +198,14 @@ class Planner:
             why = f"{class_name(type(v))[1]} {UNCOPYABLE} ({self.cuts[id(v)][1]})"
         if any(map(substitutes.is_closed, owners)) and (is_resource or not is_a(error, Unsaveable)):
             _hide(v, name, why)
-            findings.report_gap(name, findings.Gap((v,), why))
+            findings.report_gap(name, findings.Gap((v,), why, is_renewable=True))
             return AS_REDUCE, (substitutes.Lost, (path, why))
         if lost is None or type(name) is not str or name.startswith(COMPLETE_OR_MISSING):
             return None
         if _keeps_gaps:
             return self._leave_gap(error, owners, trail, name, path, why, lost)
+        if is_a(v, type) and self.must_repeat:  # a class would ask for its unsaveable metaclass without end
+            return None
         if not is_resource or not any(map(substitutes.outlives_resource, owners)):
             cut = self._find_cut(owners, trail)
             if cut is trail[0] or is_a(cut, type) or not self._may_replace(v, error, why, name):
@@ -240,11 +242,12 @@ class Planner:
         if not self._may_replace(v, error, why, name):
             return None
         self._count += 1
+        how, is_renewable = gaps.describe(v, path, why)
         if shown(name) and len(paths := lost.setdefault(name, {})) < PATHS_MAX:
             paths[path] = why
         holder = owners[-1] if owners else None
-        findings.report_gap(name, findings.Gap(trail, f"{path}: {why}", True, holder))
-        return gaps.describe(v, path, why)
+        findings.report_gap(name, findings.Gap(trail, f"{path}: {why}", True, holder, is_renewable=is_renewable))
+        return how
 
 
 def _hide(v: object, name: str, why: str) -> None:

@@ -87,6 +87,7 @@ REFUSED = {
 REFUSED_NAMED = {
     ("socket", "socket"): "socket", ("_socket", "socket"): "socket",
     ("threading", "Thread"): "thread", ("subprocess", "Popen"): "process",
+    ("multiprocessing.managers", "BaseProxy"): "proxy of a manager's object",
     ("multiprocessing.process", "BaseProcess"): "process", ("_asyncio", "Task"): "task",
     ("_asyncio", "Future"): "future", ("multiprocessing.connection", "_ConnectionBase"): "pipe",
     ("multiprocessing.queues", "Queue"): "queue of processes",
