@@ -130,6 +130,24 @@ def main():
     pipe, other = mp.Pipe()
     Counter(other).start()
 """ + STEPS,
+    "log": """
+def serve(pipe, name, mode):
+    with open(name, mode) as log:
+        print("header", file=log)
+        while (request := pipe.recv()) is not None:
+            print(request, file=log, flush=request % 2)
+            pipe.send(request)
+
+def main():
+    pipes = [mp.Pipe() for _ in range(2)]
+    processes = [start(serve, pipes[0][1], "w.log", "w"), start(serve, pipes[1][1], "a.log", "a", method="spawn")]
+    for step in range(8):
+        finish(step, [pipe.send(step) or pipe.recv() for pipe, _ in pipes])
+    for (pipe, _), process in zip(pipes, processes):
+        pipe.send(None), process.join()
+    print(open("w.log").read().split(), open("a.log").read().split())
+    os.remove("w.log"), os.remove("a.log")
+""",
     "helpers": COUNTER + """
 import concurrent.futures, logging.handlers
 
@@ -217,9 +235,10 @@ NOISE = np.random.default_rng(5)
 
 class Jitter:
     def __init__(self):
-        self.generator = torch.Generator().manual_seed(1)
+        self.generator = None  # PyTorch cannot send one to a spawned worker
 
     def __call__(self, value):
+        self.generator = self.generator or torch.Generator().manual_seed(1)
         return value + torch.rand(1, generator=self.generator).item()
 
 class Data(torch.utils.data.Dataset):

@@ -8,13 +8,16 @@ out. A worker loads only the state of one that was waiting at the same place.
 
 from __future__ import annotations
 
+import ast
+import contextlib
 import functools
 import importlib
+import io
 import multiprocessing
 import sys
 import traceback
 import types
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, TypedDict
 
 from reitos import _state, random_generators
@@ -24,7 +27,7 @@ from reitos.autosave.rebuild.worker_link import DONE, FAILED
 from reitos.state.common.reflection import class_name, find, is_a, own_modules, python_class
 from reitos.state.frames import frame_reader, liveness
 from reitos.state.frames.code_map import slot_names
-from reitos.state.frames.syntax import NEXT_ITEM
+from reitos.state.frames.syntax import BEFORE, NEXT_ITEM, number_of
 from reitos.state.objects.reachable import Reachable
 from reitos.state.process import modules
 from reitos.wording.messages import message, reason_of, to_record
@@ -34,7 +37,11 @@ WAITS = "multiprocessing.connection", "multiprocessing.queues"
 STARTER = "multiprocessing.process"
 PROCESS_ATTRIBUTES = {"_identity", "_config", "_parent_pid", "_parent_name", "_popen", "_closed", "_target",
                       "_args", "_kwargs", "_name", worker_registry.ATTRIBUTE}
+FILES = io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom
 CALLING_ITERATOR = type(iter(int, 0))
+EVALUATED_FIRST = {ast.While: "test", ast.If: "test", ast.Match: "subject", ast.Assign: "value",
+                   ast.NamedExpr: "value", ast.Compare: "left", ast.UnaryOp: "operand", ast.BoolOp: "values",
+                   ast.Subscript: "value", ast.Attribute: "value"}
 LOCAL, OPERAND, PROCESS, GLOBAL, MEMBER = "local", "operand", "process", "global", "member"
 
 Key = tuple[Any, ...]  # one of those five, and what finds the place in another worker
@@ -48,6 +55,20 @@ class SavedWorker(TypedDict):
     places: dict[str, Key]  # by the name of each variable of the image
     image: bytes
     gaps: list[str]
+
+
+def _find_opened(path: Sequence[ast.AST]) -> ast.stmt | None:
+    """Returns the statement that evaluates the path's call first, so that no operand is waiting for it.
+
+    frame_reader.py refuses some of these, such as the test of a `while` loop, which it could not re-enter.
+    """
+    for parent, child in zip(path[-2::-1], path[::-1], strict=False):
+        first = getattr(parent, EVALUATED_FIRST.get(type(parent), ""), None)
+        if child is not (first[0] if type(first) is list else first):
+            return None
+        if isinstance(parent, ast.stmt):
+            return parent
+    return None
 
 
 class Place(NamedTuple):
@@ -67,6 +88,8 @@ class Call:
         if point is None:
             raise self._refusal()
         self.node = point[1]
+        if point[0] != NEXT_ITEM and (statement := _find_opened(code_map.body.paths[self.node])):
+            point = BEFORE, number_of(statement)
         self._stack = frame_reader.Stack(frame, code_map.body, point)
         self._live = frame_reader.live_at(definition.body, point)
         self.operands = list(range(len(self._stack.values)))  # with loops' iterators, and pending methods
@@ -204,6 +227,12 @@ class Variables:
         held = (getattr(owner, key[3]),) if hasattr(owner, key[3]) else ()
         return Place(held, functools.partial(setattr, owner, key[3]))
 
+    def flush_files(self) -> None:
+        """Writes out the logs that the worker can reach, so that they have the rows of all finished steps."""
+        for file in self._search.instances(lambda kind: kind in FILES):
+            with contextlib.suppress(OSError, ValueError):  # it is closed, or fails the worker's own next flush
+                file.flush()
+
     def read(self, keys: dict[str, Key]) -> dict[str, Any]:
         return {name: value for name, key in keys.items() for value in self.locate(key).held}
 
@@ -214,6 +243,7 @@ def _describe(calls: list[Call]) -> str:
 
 def _save(calls: list[Call]) -> SavedWorker:
     variables = Variables(calls)
+    variables.flush_files()
     image = worker_images.encode(variables.read(variables.keys), random_generators.capture())
     return {"route": [(call.name, call.node) for call in calls], "where": _describe(calls),
             "places": variables.keys, "image": image.data, "gaps": image.gaps}
@@ -223,6 +253,7 @@ def _load(calls: list[Call], saved: SavedWorker) -> list[str]:
     if [(call.name, call.node) for call in calls] != saved["route"]:
         raise NotResumable(message("worker-waits-elsewhere", saved=saved["where"], now=_describe(calls)))
     variables = Variables(calls)
+    variables.flush_files()  # what the set-up has written must not follow the saved rows
     live = variables.read(saved["places"])
     values, generators = worker_images.load(saved["image"], live)
     for name, value in values.items():
