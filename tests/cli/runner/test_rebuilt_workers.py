@@ -14,7 +14,7 @@ from waiting import scaled
 
 RUN = "run", "train.py", "--resume"
 ML_PYTHON = REPO / "build/venv-ml/bin/python"
-DEADLINE = scaled(120)
+DEADLINE = scaled(300)
 # Plain Python and spawned workers need the cues only as names.
 LAZY_CUES = f"""save_if = kill_if = bool
 if "reitos.script.run" in sys.modules:

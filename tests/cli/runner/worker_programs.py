@@ -140,7 +140,8 @@ def serve(pipe, name, mode):
 
 def main():
     pipes = [mp.Pipe() for _ in range(2)]
-    processes = [start(serve, pipes[0][1], "w.log", "w"), start(serve, pipes[1][1], "a.log", "a", method="spawn")]
+    processes = [start(serve, pipes[0][1], "w.log", "w"),
+                 start(serve, pipes[1][1], "a.log", "a", method="spawn")]
     for step in range(8):
         finish(step, [pipe.send(step) or pipe.recv() for pipe, _ in pipes])
     for (pipe, _), process in zip(pipes, processes):

@@ -13,7 +13,7 @@ unsaveable object as a *gap* (state/objects/gaps.py). To continue, attempt.py ta
    path and type. pairs.py, arrays.py and protocols.py have the rule for each kind of object. If the set-up has
    not made all that is needed yet, the program runs on to the next loop.
 4. loading.py writes the saved contents into the paired objects, and builds those that the loop had created.
-   process.py does the same for what lies outside the variables.
+   process.py does the same for what lies outside the variables, and workers.py for worker processes.
 5. frames.py writes the running frames. If the savepoint lies deeper, copies.py re-enters the rest.
 6. The files return to the savepoint, and the witness checks the repeated steps.
 

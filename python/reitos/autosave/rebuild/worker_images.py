@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import io
 import os
 import sys
 import types
@@ -17,6 +18,7 @@ from reitos.state.common.restored import Report, missing_of
 from reitos.state.objects import findings, gaps, placeholders
 from reitos.state.process import modules
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import PART_PREFIX
 
 IMAGE_MIB_MAX = 512
 SPAWNED_MAIN = MAIN_MODULES[1]
@@ -24,7 +26,7 @@ SPAWNED_MAIN = MAIN_MODULES[1]
 
 class Image(NamedTuple):
     data: bytes
-    gaps: list[str]  # the paths of the objects that were not saved, except for the process's plumbing
+    gaps: list[str]  # the paths of the objects that were not saved, except for files and plumbing
 
 
 @functools.cache
@@ -48,6 +50,10 @@ def find_own_modules(library_folders: set[str]) -> None:
     own_modules.update(name for name in list(sys.modules) if modules.beside(name))
 
 
+def _may_have_state(gap: findings.Gap) -> bool:
+    return not is_a(gap.trail[-1], io.IOBase) and not any(map(gaps.is_plumbing, gap.trail))
+
+
 def encode(variables: dict[str, Any], ambient: dict[str, Any]) -> Image:
     """Raises NotResumable if a variable is not saved, or would be loaded inexactly."""
     with (open(_state.memory_file("reitos-worker"), "rb") as file, placeholders.keeping_gaps(),
@@ -60,8 +66,8 @@ def encode(variables: dict[str, Any], ambient: dict[str, Any]) -> Image:
             raise NotResumable(next(iter(found.inexact.values()))[1])
         if os.fstat(file.fileno()).st_size > IMAGE_MIB_MAX << 20:
             raise NotResumable(message("worker-too-large", size=IMAGE_MIB_MAX))
-        paths = [gap.why.partition(": ")[0] for listed in found.gaps.values() for gap in listed
-                 if not any(map(gaps.is_plumbing, gap.trail))]
+        paths = [gap.why.partition(": ")[0].removeprefix(PART_PREFIX)
+                 for listed in found.gaps.values() for gap in listed if _may_have_state(gap)]
         file.seek(0)
         return Image(file.read(), paths)
 

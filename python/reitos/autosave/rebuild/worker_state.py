@@ -24,10 +24,12 @@ from reitos import _state, random_generators
 from reitos.autosave import NotResumable
 from reitos.autosave.rebuild import worker_images, worker_registry
 from reitos.autosave.rebuild.worker_link import DONE, FAILED
+from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import class_name, find, is_a, own_modules, python_class
 from reitos.state.frames import frame_reader, liveness
 from reitos.state.frames.code_map import slot_names
-from reitos.state.frames.syntax import BEFORE, NEXT_ITEM, number_of
+from reitos.state.frames.syntax import BEFORE, FIRST_PART, NEXT_ITEM, number_of
+from reitos.state.objects import open_files
 from reitos.state.objects.reachable import Reachable
 from reitos.state.process import modules
 from reitos.wording.messages import message, reason_of, to_record
@@ -39,9 +41,7 @@ PROCESS_ATTRIBUTES = {"_identity", "_config", "_parent_pid", "_parent_name", "_p
                       "_args", "_kwargs", "_name", worker_registry.ATTRIBUTE}
 FILES = io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom
 CALLING_ITERATOR = type(iter(int, 0))
-EVALUATED_FIRST = {ast.While: "test", ast.If: "test", ast.Match: "subject", ast.Assign: "value",
-                   ast.NamedExpr: "value", ast.Compare: "left", ast.UnaryOp: "operand", ast.BoolOp: "values",
-                   ast.Subscript: "value", ast.Attribute: "value"}
+EVALUATED_FIRST = {**FIRST_PART, ast.While: "test", ast.Match: "subject", ast.BoolOp: "values"}
 LOCAL, OPERAND, PROCESS, GLOBAL, MEMBER = "local", "operand", "process", "global", "member"
 
 Key = tuple[Any, ...]  # one of those five, and what finds the place in another worker
@@ -55,6 +55,7 @@ class SavedWorker(TypedDict):
     places: dict[str, Key]  # by the name of each variable of the image
     image: bytes
     gaps: list[str]
+    logs: list[str]  # the files that it has open for writing
 
 
 def _find_opened(path: Sequence[ast.AST]) -> ast.stmt | None:
@@ -227,11 +228,16 @@ class Variables:
         held = (getattr(owner, key[3]),) if hasattr(owner, key[3]) else ()
         return Place(held, functools.partial(setattr, owner, key[3]))
 
-    def flush_files(self) -> None:
-        """Writes out the logs that the worker can reach, so that they have the rows of all finished steps."""
+    def flush_logs(self) -> list[str]:
+        """Writes out the files that the worker can reach. Returns the paths of those that only grow."""
+        paths = []
         for file in self._search.instances(lambda kind: kind in FILES):
-            with contextlib.suppress(OSError, ValueError):  # it is closed, or fails the worker's own next flush
+            # It is closed or has no name, or it will fail the worker's own next flush.
+            with contextlib.suppress(OSError, ValueError, Unsaveable):
                 file.flush()
+                if file.fileno() > 2 and not file.readable():
+                    paths.append(open_files.path_of(file))
+        return paths
 
     def read(self, keys: dict[str, Key]) -> dict[str, Any]:
         return {name: value for name, key in keys.items() for value in self.locate(key).held}
@@ -243,17 +249,17 @@ def _describe(calls: list[Call]) -> str:
 
 def _save(calls: list[Call]) -> SavedWorker:
     variables = Variables(calls)
-    variables.flush_files()
+    logs = variables.flush_logs()
     image = worker_images.encode(variables.read(variables.keys), random_generators.capture())
     return {"route": [(call.name, call.node) for call in calls], "where": _describe(calls),
-            "places": variables.keys, "image": image.data, "gaps": image.gaps}
+            "places": variables.keys, "image": image.data, "gaps": image.gaps, "logs": logs}
 
 
 def _load(calls: list[Call], saved: SavedWorker) -> list[str]:
     if [(call.name, call.node) for call in calls] != saved["route"]:
         raise NotResumable(message("worker-waits-elsewhere", saved=saved["where"], now=_describe(calls)))
     variables = Variables(calls)
-    variables.flush_files()  # what the set-up has written must not follow the saved rows
+    variables.flush_logs()  # what the set-up has written must not follow the saved rows
     live = variables.read(saved["places"])
     values, generators = worker_images.load(saved["image"], live)
     for name, value in values.items():

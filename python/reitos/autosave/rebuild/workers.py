@@ -26,6 +26,7 @@ from reitos.autosave.rebuild.worker_registry import Worker
 from reitos.patches import import_hooks
 from reitos.state.common import waiting
 from reitos.state.common.timers import timers
+from reitos.state.objects import open_files
 from reitos.state.process import modules
 from reitos.state.pytorch import worker_random
 from reitos.wording.messages import from_record, message
@@ -171,6 +172,9 @@ def capture() -> SavedWorkers | None:
     with waiting.budget(), _holding(sharing, timers.busy_thread_s) as (held, unread):
         request = {"library_folders": modules.start.path}
         states = _ask(dict.fromkeys(held, request), worker_link.STATE, timers.batch_s)
+    if open_files.saved is not None:  # so that the undo returns the workers' logs to the savepoint
+        for path in (path for state in states.values() for path in state["logs"]):
+            open_files.saved.setdefault(path, False)
     return {"states": {target: list(map(states.get, workers)) for target, workers in by_target.items()},
             "unread": unread}
 
