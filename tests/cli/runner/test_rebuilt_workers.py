@@ -152,6 +152,12 @@ def test_persistent_loader_workers_keep_the_state_of_their_data_set(cli, method,
 
 
 @pytest.mark.extended
+def test_loader_worker_opens_its_file_again_and_keeps_its_generator(cli):
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), REITOS_CONTINUE="restore")
+    assert_continues_exactly(cli, programs.LOADER_WITH_FILE)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("name", programs.VECTOR_ENVIRONMENTS)
 def test_vector_environments_continue_exactly(cli, name):
     [libraries] = (REPO / "build/venv-libraries/lib").glob("*/site-packages")

@@ -267,6 +267,29 @@ def main():
             finish(step, batch.tolist())
             step += 1
 """
+# Its workers open a file on first use, so the new ones must not get the flag or the descriptor.
+LOADER_WITH_FILE = """
+import torch
+
+class Data(torch.utils.data.Dataset):
+    def __init__(self):
+        self.is_open, self.random = False, random.Random(1)
+
+    def __len__(self):
+        return 3
+
+    def __getitem__(self, index):
+        if not self.is_open:
+            self.is_open, self._fd = True, os.open("helper.py", os.O_RDONLY)
+        return os.pread(self._fd, 1, index)[0] + self.random.random()
+
+def main():
+    loader, step = torch.utils.data.DataLoader(Data(), num_workers=1, persistent_workers=True), -5
+    for epoch in range(5):
+        for batch in loader:
+            finish(step, batch.tolist())
+            step += 1
+"""
 VECTOR_ENVIRONMENTS = {
     "Gymnasium": """
 import gymnasium as gym

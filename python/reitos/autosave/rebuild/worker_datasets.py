@@ -20,6 +20,7 @@ import functools
 import gc
 import os
 import random
+import re
 import sys
 import traceback
 import types
@@ -34,6 +35,7 @@ NUMBERS = frozenset({type(None), bool, int, float, complex, range})
 CONTAINERS = list, tuple, dict, set, frozenset, collections.deque
 NOT_ENTERED = {"builtins", "_io", "multiprocessing", "threading", "logging", "concurrent", "queue",
                "subprocess", "socket", "ctypes"}
+DESCRIPTOR = re.compile(r"(?<![a-z])(fd|fileno|handle|descriptor)s?(?![a-z])")  # in the name of a number
 IN_WORKER = ("__import__('functools').partial((vars(__import__('sys').modules[module]) if module in "
              "__import__('sys').modules else __import__('runpy').run_path(path))[function], *arguments)")
 
@@ -162,7 +164,7 @@ def _digest(value: object, takes_objects: bool = False) -> int | None:
     digest = Digest(takes_objects)
     try:
         digest.add(value)
-    except Unreadable:
+    except (Unreadable, RuntimeError, TypeError, ValueError):  # PyTorch raises for a quantized tensor
         return None
     return digest.sum
 
@@ -260,7 +262,8 @@ def report(baseline: Signatures, folders: list[str], library_folders: set[str]) 
     try:
         changed = {path: part.value for path, part in _survey_worker(baseline).items()
                    if len(path) > 1 and (baseline.get(path) != part.signature or _is_iterator(part.value))}
-        if any(_digest(value, takes_objects=True) is None for value in changed.values()):
+        has_descriptor = any(DESCRIPTOR.search(_name(path)) for path in changed)
+        if has_descriptor or any(_digest(value, takes_objects=True) is None for value in changed.values()):
             changed = {path: value for path, value in changed.items() if _read_generator(value) is not None}
         if not changed:
             return None

@@ -17,6 +17,7 @@ REPORT = "_reitos_report"  # an iterator's attribute
 READ = """(lambda m: (m['torch'].utils.data.get_worker_info().id, (
     m['random'].getstate(), m.get('numpy') and m['numpy'].random.get_state(False),
     m['torch'].get_rng_state().tolist(), report and report())))(__import__('sys').modules)"""
+START = "__import__('functools').partial(__import__('runpy').run_path(path)['_start_worker'], *arguments)"
 
 
 class DatasetStates(Protocol):
@@ -81,7 +82,14 @@ def make_initializer(initialize: Callable[[int], object] | None, states: States)
     loads = {worker: dataset_states.prepare_load(state[3]) for worker, state in states.items()
              if dataset_states and any(state[3:])}
     generators = {worker: state[:3] for worker, state in states.items()}
-    return functools.partial(_start_worker, initialize, generators, loads)
+    return _Initializer(_start_worker, initialize, generators, loads)
+
+
+class _Initializer(functools.partial[None]):
+    """A spawned worker that unpickles it runs this file by path."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return eval, (START, {"path": __file__, "arguments": self.args})
 
 
 def _start_worker(initialize: Callable[[int], object] | None, states: States,
