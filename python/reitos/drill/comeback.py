@@ -26,7 +26,8 @@ def follow(cell: RunningCell, on_loop: Callable[[float], None], on_compared: Cal
     def poll(has_looped: bool) -> None:
         if has_ended():
             return
-        if not has_looped and cell.resumption is None and cell.is_in_loop():
+        has_loaded = cell.resumption is None and not cell.rebuilding.is_setting_up
+        if not has_looped and has_loaded and cell.is_in_loop():
             has_looped = True
             on_loop(time.time())
         if has_looped and _has_compared(cell):

@@ -93,7 +93,8 @@ class ScriptStatus:
         self._publisher.publish()
         if "drill" in (origin := launch_command.parse(launch)):
             from reitos.script.drill.in_program import ProgramDrill
-            self._drill = ProgramDrill(origin, keeper, self._publisher, self._run.fallback.failures.why)
+            failures = self._run.fallback.failures  # a savepoint that another way loads has not failed
+            self._drill = ProgramDrill(origin, keeper, self._publisher, failures.why if failures.count else {})
         keeper.host.timer.call_soon(keeper.host.timer.call_later, TICK_S, self._tick)
         try:
             yield

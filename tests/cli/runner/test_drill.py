@@ -96,6 +96,15 @@ def test_script_is_killed_in_its_training_verified_and_paused(cli):
     assert (status["state"], status["verification"]["state"]) == ("finished", "verified")
 
 
+@pytest.mark.extended
+def test_program_with_a_gap_passes_by_rebuilding(cli):
+    write_script(cli, hidden="link.fileno() * 0")
+    script = cli.work / "train.py"
+    script.write_text("import socket\nlink = socket.socket()\n" + script.read_text())
+    done = drill(cli, *DRILL, "--json", rc=0)
+    assert json.loads(done.out)["result"] == "verified" and "Running the set-up again" in done.err
+
+
 def test_hidden_state_fails_the_drill(cli):
     write_script(cli, hidden=NATIVE_COUNTER)
     out = drill(cli, *DRILL, rc=1).out
@@ -160,7 +169,8 @@ def test_signal_leaves_a_run_that_continues(cli, number):
     ("1 / 0", {}, "drill-program-raised", "ZeroDivisionError"),
     ("import time\nwhile True: time.sleep(1)", {"REITOS_AUTOSAVE_INTERVAL": "0"}, "drill-no-savepoint", "off"),
     (UNLOADABLE, {}, "drill-not-loaded", "ZeroDivisionError"),
-    pytest.param(OBSTRUCTED, {}, "drill-no-savepoint", "server", marks=pytest.mark.extended),
+    pytest.param(OBSTRUCTED, {"REITOS_CONTINUE": "restore"}, "drill-no-savepoint", "server",
+                 marks=pytest.mark.extended),
 ], ids=["finished", "raised", "off", "unloadable", "obstacle"])
 def test_cause_is_named(cli, script, variables, cause, words):
     (cli.work / "train.py").write_text(script)

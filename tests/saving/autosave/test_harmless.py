@@ -238,12 +238,14 @@ OBSTACLES = {
 
 @pytest.mark.parametrize("kind", OBSTACLES)
 def test_script_saves_nothing_until_its_obstacle_is_gone(cli, kind):
+    cli.env["REITOS_CONTINUE"] = "restore"  # these objects would otherwise be gaps
     setup, repair = OBSTACLES[kind]
     script = ATTEMPTS.format(setup=setup, repair=repair)
     assert run(cli, script).out == "0\n"
 
 
 def test_known_obstacle_is_tried_again_eventually(cli):
+    cli.env["REITOS_CONTINUE"] = "restore"
     setup, repair = OBSTACLES["removed"]
     script = code_setting_timers(lasting_obstacle_s=0) + ATTEMPTS.format(setup=setup, repair=repair)
     assert int(run(cli, script).out) >= 3

@@ -159,7 +159,7 @@ def test_each_cause_of_a_blocked_cell_gets_one_notice(nb):
 def test_a_cell_has_the_verdict_of_its_program(nb):
     (nb.folder / "train.py").write_text(f"import things\nvalue = things.Table('a')\n{LOOP}")
     request = nb.c.execute_async(f"!{PYTHON} train.py")
-    await_status(nb, state="failed", code="needed-variable-not-restored")
+    await_status(nb, state="unchecked", code="restoring-fails")
     (nb.folder / "stop").touch()
     nb.c.collect(request)
 
@@ -213,7 +213,7 @@ def test_what_the_rehearsal_may_have_caused_is_no_failure(cli, code):
 
 def test_an_error_about_a_memoryview_is_no_lack_of_memory(cli):
     [verdict], _ = rehearse(cli, f"value = things.Loading(\"memoryview(b'').cast('=f')\")\n{LOOP}")
-    assert verdict["state"] == "failed"
+    assert (verdict["why"]["code"], verdict["way"]) == ("restoring-fails", "rebuild")
 
 
 def rehearse_native_code(cli, system):
@@ -240,6 +240,7 @@ def test_no_rehearsal_on_a_simulated_system_that_cannot_protect_files(cli):
 
 
 def test_a_local_variable_that_does_not_load_is_a_failure(cli):
+    cli.env["REITOS_CONTINUE"] = "restore"
     [verdict], _ = rehearse(cli, "def main(value):\n    while things.goes_on(): id(value)\n"
                                  "main(things.Table('a'))")
     assert verdict["state"] == "failed" and verdict["why"]["fields"]["name"] == "value in main()"

@@ -43,6 +43,7 @@ def program(extra="", loop="for step, x in enumerate(batches(14)):", setup="", s
 def cli():
     made = Cli()
     made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
+    made.env["REITOS_CONTINUE"] = "restore"  # a difference would otherwise make it rebuild; see test_rebuild.py
     yield made
     made.close()
 
