@@ -168,7 +168,7 @@ PYTHON_ALLOWED = {
     "autosave/witness": f"modules analysis {STATE_BASE} state/saving autosave",
     "autosave/rebuild": f"modules analysis {STATE_BASE} state/saving state/restoring autosave autosave/files "
                         "autosave/checks autosave/clocks autosave/planning autosave/corrections autosave/setup "
-                        "autosave/imports autosave/witness",
+                        "autosave/imports autosave/merge autosave/witness",
     "autosave/status": f"modules {STATE_BASE} autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",

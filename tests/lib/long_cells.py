@@ -54,6 +54,10 @@ class LongCellNotebook(Notebook):
         self.folder = Path(daemon.disk, folder)
         self.run(CUES)
 
+    def only_restore(self):
+        """Keeps the notebook's cells from being rebuilt, for a test of what restoring cannot do."""
+        self.run("%env REITOS_CONTINUE=restore")
+
     def run_until_killed(self, code):
         result = self.c.execute(code, timeout=scaled(300))
         assert [m["content"]["ename"] for m in result.of("error")] == ["KernelDied"], [

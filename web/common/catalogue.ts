@@ -6,6 +6,7 @@ export const TEXTS = {
   'arguments-incomplete': "The arguments have an unclosed quote, or end in a backslash.",
   'arguments-invalid-escape': "An argument cannot contain {escape}.",
   'arguments-masked': "A secret in the arguments was not recorded. Replace the asterisks, or repeat your original command.",
+  'cell-continues-by-rebuilding': "Continue first runs {set_up} again.",
   'cell-continues-inexactly': "If you continue, its results may differ from an undisturbed run: {why}.",
   'cell-pausing': "The cell will pause after its current iteration.",
   'cell-savepoint-failed': "Cell [{count}] cannot continue from its savepoint of {saved}, because {why}.",

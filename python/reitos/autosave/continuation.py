@@ -121,7 +121,7 @@ def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -
     Returns notes, and whether the savepoint has local variables, which this does not restore.
     """
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command), is_snapshot=True)
-    with _merging(checkout, later):
+    with merging(checkout, later):
         running, notes = _restore_stopped(checkout, autosave, None)
         has_locals = bool((running or {}).get("frames", {}).get("functions"))
         del running  # its tensors must not take the GPU memory of the notebook's
@@ -136,7 +136,7 @@ def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -
 def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
     """`%reitos open`. The running cell's save records the result. Raises NotResumable."""
     later = LaterChanges(checkout, _marker(markers.OPEN, autosave, command))
-    with _merging(checkout, later):
+    with merging(checkout, later):
         running, notes = _restore_stopped(checkout, autosave, later.head)
         later.merge((running or {}).get("frames"))
     checkout.host.namespace.update(later.redefined)
@@ -198,7 +198,7 @@ def _undone_on_failure(checkout: Checkout) -> Iterator[_Present]:
 
 
 @contextlib.contextmanager
-def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[_Present]:
+def merging(checkout: Checkout, later: LaterChanges) -> Iterator[_Present]:
     """As _undone_on_failure(), around a load that keeps the later changes."""
     try:
         later.prepare()
@@ -213,7 +213,7 @@ def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[_Present]:
 
 
 class _Attempt:
-    """One attempt to continue a cell. make_plan() and apply() run within _merging(), which undoes a failure."""
+    """One attempt to continue a cell. make_plan() and apply() run within merging(), which undoes a failure."""
 
     def __init__(self, checkout: Checkout, constants: Constants, autosave: Autosave, cell: RunningCell,
                  command: Command, corrections: Corrections) -> None:
@@ -376,7 +376,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         raise NotResumable(message("loops-not-restored", why=autosave.gaps.why))
     attempt = _Attempt(checkout, constants, autosave, cell, command, corrections)
     attempt.check_newer_work()
-    with _merging(checkout, attempt.later) as present:
+    with merging(checkout, attempt.later) as present:
         attempt.make_plan(present)
         attempt.require_consent()
         attempt.read_witness()

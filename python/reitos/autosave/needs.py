@@ -67,6 +67,10 @@ class Needs:
         self._levels, self._ahead = levels, list(ahead)
         self.blamed: str | None = None  # the variable whose refused objects find_obstacle() has found certain
 
+    @property
+    def found(self) -> Findings:
+        return self._found
+
     @functools.cached_property
     def _reached(self) -> Reachable:
         position = self._position

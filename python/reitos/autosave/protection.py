@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 from reitos import _state
 from reitos.autosave import call_stack, verdict
 from reitos.autosave.obstacles import Inexact
+from reitos.autosave.rebuild import ways
 from reitos.autosave.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
 from reitos.resources import gate
@@ -119,11 +120,11 @@ class Protection:
             why = gaps.why
             if len(gaps.names) > 1:
                 why = message("gaps-named", why=why, names=abridged(list(gaps.names)))
-            execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
+            execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, gaps.cells), rebuilds=True)
             if not self._cell.rebuilding.reason:
                 self._warn_once("gaps", execution.loaded.describe())
         elif why and code_of(why) in DISTRUST_CODES:
-            execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
+            execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, self._cell.rebuilding.cells), rebuilds=True)
         elif self._had_gaps:
             execution.loaded = None
         self._had_gaps = gaps is not None
@@ -151,6 +152,12 @@ class Protection:
             execution.loaded = Verdict(CHECKED, "", execution.where, execution.continued_from)
         self._cause = execution.inexact or execution.caveat
         self._update()
+
+    def on_rebuildable(self, why: str) -> None:
+        """Records that a notebook's cell, whose savepoint does not load, can be rebuilt instead."""
+        self._execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
+        self._update()
+        self._warn_once("rebuildable", self._execution.loaded.describe())
 
     def on_failed_continuation(self, why: str) -> None:
         """Withdraws the offer of the savepoint from which the run was to continue."""
@@ -272,7 +279,7 @@ class Protection:
 
     def _on_rehearsed(self, outcome: Verdict) -> None:
         had_failed = self._execution.failure is not None and not self._of_children
-        if outcome.state == FAILED and self._cell.rebuilding.is_possible:
+        if outcome.state == FAILED and self._cell.rebuilding.is_possible and self._cell.host.is_script:
             why = message("restoring-fails", why=outcome.why)
             outcome = outcome._replace(state=UNCHECKED, why=why, rebuilds=True)
         self._execution.loaded = outcome

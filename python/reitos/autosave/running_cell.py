@@ -206,6 +206,9 @@ class RunningCell:
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
         self.rebuilding = Rebuilding(self, changes.forget)
+        if not host.is_script:
+            from reitos.autosave.rebuild.notebook_gaps import NotebookRebuilding
+            self.rebuilding = NotebookRebuilding(self, changes, saver)
         self.protection = Protection(self, queue, saver)
         self.preemption = Preemption(self, queue, saver)
         self.interruption = Interruption(self, self._boundaries, saver)
@@ -278,6 +281,7 @@ class RunningCell:
     def close(self) -> None:
         """Stops taking savepoints."""
         self._is_closed = True
+        self.rebuilding.drop_gaps()
         self.witness.close()
         self.interruption.close()
         self.resumption = None
@@ -572,14 +576,15 @@ class RunningCell:
         """Saves, and does so again with gaps if that helps."""
         find_obstacle = functools.partial(self._find_obstacle, frames, levels)
         is_resumable = self._save(frames, where, find_obstacle)
-        if not self.rebuilding.wants_repeat:
-            return is_resumable
-        self.rebuilding.prepare_repeat()
-        if self.ranks:
-            self.ranks.prepare_repeat()
-        self.execution.note_boundary(levels, self.notices.log)
-        self.durability.approach(outermost_loop(levels), False)
-        return self._save(frames, where, find_obstacle)
+        self.rebuilding.after_save(levels)
+        while self.rebuilding.wants_repeat:
+            self.rebuilding.prepare_repeat()
+            if self.ranks:
+                self.ranks.prepare_repeat()
+            self.execution.note_boundary(levels, self.notices.log)
+            self.durability.approach(outermost_loop(levels), False)
+            is_resumable = self._save(frames, where, find_obstacle)
+        return is_resumable
 
     def stop_at_boundary(self, error: BaseException, levels: list[Level]) -> None:
         """Ends the cell as a pause does, but without a savepoint. Raises `error`, here or at the next line."""

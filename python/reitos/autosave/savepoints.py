@@ -16,6 +16,7 @@ from reitos.autosave.execution import Execution, key_of, left_name, savepoint_na
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.going_back import Ask, GoingBack
 from reitos.autosave.merge import markers
+from reitos.autosave.rebuild import ways
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.autosave.transcript import Transcript
 from reitos.autosave.witness.verification import Verification
@@ -134,6 +135,19 @@ class Autosave:
             return found.why
         return None
 
+    def describe_set_up(self, is_live: bool = False) -> str:
+        """Returns what runs again if it is rebuilt, or else "". With `is_live`, its objects are still there."""
+        if self.gaps:
+            return ways.describe_set_up(ways.name_cells("", () if is_live else self.gaps.cells))
+        found = self.find_verdict()
+        return ways.describe_set_up(found.why) if found and found.rebuilds else ""
+
+    def without_rebuilding(self) -> Autosave:
+        """Returns a savepoint with gaps as what it is to a restore: an inexact one, or only variables."""
+        assert self.gaps is not None
+        why = self.gaps.why
+        return replace(self, gaps=None, obstacle=why, inexact=why if self.gaps.is_inexact else None)
+
     def accepting_inexact(self) -> Autosave:
         """What `--inexact` continues from."""
         chosen = self.later or self
@@ -186,6 +200,8 @@ class Autosave:
                            time=self.later.time, why=self.later.inexact)
         if self.obstacle:
             return message("offer-variables", command=command, savepoint=self.describe())
+        if set_up := self.describe_set_up():
+            return message("offer-rebuilding", command=command, savepoint=self.describe(), set_up=set_up)
         return message("offer-continue", command=command, savepoint=self.describe())
 
 
@@ -285,6 +301,7 @@ class Savepoints:
         self.has_stopped_early = False  # the cell that is ending has not finished, even if it succeeds
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
         self._last_run: tuple[object, str] = None, ""  # the start and key of the last cell with a savepoint
+        self.live_key = ""  # of the last execution that has saved and then stopped in this process
         self.lost_key = ""  # of the execution that the previous process was running, whose cell may be edited
         self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self.name_default: Callable[[], str | None] = lambda: None  # a version, for a bare `%reitos continue`
@@ -383,6 +400,7 @@ class Savepoints:
             self._release(execution.source)
         elif execution.has_saved:
             self.offered, self.unfinished = None, execution
+            self.live_key = execution.key
         elif not has_savepoint and execution.source in self._sources.values():  # a rerun that failed early
             self._is_overtaken = True
             if self.offered and self.offered.source == execution.source:
@@ -485,6 +503,9 @@ class Savepoints:
     def choose(self, version: str | None, accepts_inexact: bool) -> Autosave | None:
         """For `%reitos continue [VERSION] [--inexact]`."""
         found = self._choose(version or self.name_default())
+        if found and found.gaps:
+            if not ways.is_allowed(continue_options.REBUILD) or accepts_inexact and found.gaps.is_inexact:
+                found = found.without_rebuilding()
         if found and (accepts_inexact or continue_options.INEXACT in continue_options.chosen()):
             return found.accepting_inexact()
         return found

@@ -11,8 +11,8 @@ import os
 import re
 import sys
 import types
-from collections.abc import Callable
-from typing import Any, NoReturn, Protocol
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from reitos import _state
 from reitos.autosave import (
@@ -38,6 +38,7 @@ from reitos.autosave.planning.consent import PlanStopped
 from reitos.autosave.planning.report import Preview
 from reitos.autosave.position import Resumption
 from reitos.autosave.protection import LOAD_FAILURE_CODES
+from reitos.autosave.rebuild import ways
 from reitos.autosave.run_magic import RunMagic, SavedScript
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints, describe_failure
@@ -63,6 +64,9 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 from reitos.wording import losses, messages
 from reitos.wording.messages import message, render
+
+if TYPE_CHECKING:
+    from reitos.autosave.rebuild.notebook import CellRebuild
 
 POLLS_PER_INTERVAL = 20
 NOTICE_S = 10
@@ -156,6 +160,7 @@ class Autosaver:
         self._cells, self._notices, self._saver = cells, notices, saver
         self._recovery, self._checkout, self._notebook = recovery, checkout, notebook
         self._constants = Constants()
+        saver.savepoint_requested.subscribe(lambda: _active and _active.rebuilding.drop_gaps())
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
         self.write_terms = WriteTerms()
@@ -179,6 +184,8 @@ class Autosaver:
         self._answer = contextlib.ExitStack()  # keeps the user's choice in the environment until the cell ends
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
+        self._rebuild: CellRebuild | None = None  # while a notebook's cell continues in that way
+        self._on_error: Callable[[BaseException | None], None] | None = None  # while it continues in the other
         self._timer_is_set = False
         self.observer: Observer | None = None
         self._polls_for_pause = False
@@ -323,6 +330,8 @@ class Autosaver:
         global _active
         if not runs_on(self._loop):
             return
+        self._end_rebuild(None)
+        self._on_error = None
         cell, _active, self.info = _active, None, None
         self.failure = None
         self._answer.close()
@@ -605,11 +614,19 @@ class Autosaver:
                 Attempt(self._checkout, self._output, self._constants, autosave, cell, self._command).begin(why)
                 self.failure = None
                 return
+            if self._rebuild_first(autosave, cell):
+                return
             try:
-                work = load()
-            except LoadAgain as again:
-                with generators.translating(again.places):
+                try:
                     work = load()
+                except LoadAgain as again:
+                    with generators.translating(again.places):
+                        work = load()
+            except NotResumable as error:
+                if self._rebuild_instead(autosave, cell, messages.reason_of(error)):
+                    return
+                raise
+            self._follow_restored(cell)
             if work and SUSPENDED not in self._request_part("metadata"):  # a move to a GPU job spares nothing
                 from reitos.autosave import spared_work
                 spared_work.record(cell, work, is_script=self._host.is_script)
@@ -639,6 +656,105 @@ class Autosaver:
             self._notices.log_error("cannot load an autosave")
             refusal = message("savepoint-not-loaded", why=text_of(error))
             self.failure = losses.join([refusal, autosave.previous_hint()], ". ")
+
+    # ---- rebuilding a notebook's cell (rebuild/notebook.py) ----
+
+    def _rebuild_first(self, autosave: Autosave, cell: RunningCell) -> bool:
+        """Returns False if the savepoint is to be restored. Raises what continuation.load() does."""
+        if self._host.is_script:
+            return False
+        from reitos.autosave.rebuild import notebook_way
+        why = notebook_way.find_reason(autosave)
+        if not why:
+            return False
+        if not autosave.gaps and ways.is_allowed(continue_options.RESTORE):
+            return self._try_rebuilding(autosave, cell, why)
+        from reitos.autosave.rebuild.notebook import Edited
+        try:
+            self._rebuild_cell(autosave, cell, why)
+        except (PlanStopped, file_guard.FilesDiffer):
+            raise
+        except NotResumable as error:
+            sentences = [message("cannot-continue", why=error), notebook_way.describe_ways_out(autosave)]
+            self.failure = losses.join(sentences, ". ")
+            if isinstance(error, Edited) and BATCH in self._request_part("metadata"):
+                self.failure = message("edit-restarts-cell", why=error)
+        return True
+
+    def _rebuild_instead(self, autosave: Autosave, cell: RunningCell, why: str) -> bool:
+        """Returns whether a savepoint that could not be restored, because of `why`, is being rebuilt."""
+        if self._host.is_script or not ways.is_allowed(continue_options.REBUILD) or autosave.inexact:
+            return False
+        from reitos.autosave.rebuild import notebook_way
+        if losses.code_of(why) not in LOAD_FAILURE_CODES or notebook_way.has_failed(cell):
+            return False
+        return self._try_rebuilding(autosave, cell, message("restoring-fails", why=why))
+
+    def _try_rebuilding(self, autosave: Autosave, cell: RunningCell, why: str) -> bool:
+        """Returns False, with nothing changed, if the set-up cannot start."""
+        if self._command.dry_run:
+            return False
+        try:
+            self._rebuild_cell(autosave, cell, why)
+        except (NotResumable, PlanStopped) as error:
+            self._notices.log(f"cell [{autosave.count}] is not rebuilt, because {error}")
+            return False
+        return True
+
+    def _rebuild_cell(self, autosave: Autosave, cell: RunningCell, why: str) -> None:
+        """Prepares the cell to run its set-up, and runs the earlier cells of that."""
+        from reitos.autosave.rebuild.attempt import Attempt
+        from reitos.autosave.rebuild.notebook import CellRebuild, RebuildFailed
+        assert self._output is not None
+        attempt = Attempt(self._checkout, self._output, self._constants, autosave, cell, self._command)
+        rebuild = CellRebuild(self._checkout, self.savepoints, autosave, cell, self._command, attempt)
+        rebuild.prepare(why)
+        self._rebuild = rebuild
+        try:
+            rebuild.run_earlier_cells(_without_active_cell)
+        except RebuildFailed as error:
+            self._end_rebuild(error)
+        else:
+            self.failure = None
+
+    def _follow_restored(self, cell: RunningCell) -> None:
+        """Distrusts restoring after a difference or an error. A run that has failed here has its own cause."""
+        if not self._host.is_script and self.savepoints.live_key != cell.execution.key:
+            from reitos.autosave.rebuild import notebook_way
+            notebook_way.follow_restored(cell)
+            self._on_error = functools.partial(notebook_way.review_error, cell)
+
+    def _end_rebuild(self, error: BaseException | None) -> bool:
+        """Returns whether the cell's set-up has failed, and then sets `failure`."""
+        rebuild, self._rebuild = self._rebuild, None
+        failure = rebuild.end(error) if rebuild else None
+        if failure:
+            self.failure = failure
+        return bool(failure)
+
+    def before_cell_end(self, result: Any) -> None:
+        """Turns a set-up that has not come to its loop into a refusal. `result` is IPython's."""
+        error = result.error_in_exec or result.error_before_exec
+        if self._on_error:
+            self._on_error(error)
+        if not self._end_rebuild(error):
+            return
+        self._report_load_to_runner()
+        try:
+            self.fail()
+        except UsageError as refusal:
+            result.error_in_exec = refusal
+            self._host.ipython.showtraceback()
+
+
+@contextlib.contextmanager
+def _without_active_cell() -> Iterator[None]:
+    global _active
+    cell, _active = _active, None
+    try:
+        yield
+    finally:
+        _active = cell
 
 
 def _read_client_cells(metadata: dict[str, Any]) -> list[dict[str, Any]]:

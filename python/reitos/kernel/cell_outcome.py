@@ -190,10 +190,11 @@ class CellOutcome:
 
     def end_cell(self, result: Any) -> None:
         """Also ends the cell for reitos.autosave."""
-        cell, is_refused = self._autosave.running, self._autosave.failure is not None
         if result is None or result.info is not self._info:
             self._autosave.on_cell_end(result)
             return
+        self._autosave.before_cell_end(result)
+        cell, is_refused = self._autosave.running, self._autosave.failure is not None
         self._info = None
         cause = None
         if cell is not None and not is_refused and _can_continue(cell.execution):

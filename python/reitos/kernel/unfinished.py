@@ -202,6 +202,8 @@ class Unfinished:
                   "inexact": offer.inexact and offer.inexact[:SOURCE_MAX], "changes": self._find_changes(offer)}
         if "cause" in entry.record:
             status["cause"] = entry.record["cause"]
+        if set_up := offer.describe_set_up(is_live=self._savepoints.live_key == entry.key):
+            status["set_up"] = set_up[:SOURCE_MAX]
         entry.savepoint, entry.status = savepoint, status
         self.note_failure()
 

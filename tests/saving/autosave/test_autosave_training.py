@@ -363,6 +363,7 @@ def test_stopped_training_continues_in_its_process_with_the_same_weights(nb, nam
 
 
 def test_training_below_native_code_is_saved_at_an_optimizer_step(nb):
+    nb.only_restore()
     nb.run(PLAIN + "def train(_):\n    for epoch in range(3):\n        for x, y in loader: step(x, y)")
     nb.run_until_killed("with torch.autocast('cpu'):\n    list(map(train, [0]))")
     assert "because train() was called by native code" in nb.run("%reitos continue", "error").text

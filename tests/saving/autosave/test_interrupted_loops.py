@@ -85,6 +85,7 @@ def test_interrupt_does_not_wait(nb, setup, call):
 
 
 def test_loop_that_turns_out_to_be_unsaveable_stops_at_its_boundary(nb):
+    nb.only_restore()
     result = nb.run("import socket\nline = socket.socket()\nfor i in range(6):\n"
                     "    interrupt_if(True); done.append(i); line.fileno()", "error")
     assert result.reply["ename"] == "KeyboardInterrupt"

@@ -569,6 +569,7 @@ def test_rows_that_were_taken_from_a_table_stop_the_run(nb):
 
 @both_endings
 def test_a_local_variable_that_cannot_be_saved_does_not_lose_the_others(nb, ending):
+    nb.only_restore()
     nb.run("import socket\ndef train():\n    link, model, peer = socket.socket(), [], [socket.socket()]\n"
            "    for i in range(9):\n        model.append(i); save_if(i == 3)\n"
            f"        link.fileno(), peer[0].fileno(); {ending}")

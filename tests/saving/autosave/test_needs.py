@@ -124,6 +124,7 @@ def nb(daemon, request):
 
 @pytest.mark.parametrize("name", REFUSED)
 def test_no_offer_if_the_frames_reach_a_loss(nb, name):
+    nb.only_restore()
     setup, cell, obstacle = REFUSED[name]
     nb.run(setup)
     nb.run_until_killed(cell)
@@ -142,6 +143,7 @@ def test_loss_that_the_cell_cannot_use_is_no_obstacle(nb, name):
 
 
 def test_thread_that_only_a_library_holds_needs_consent(nb):
+    nb.only_restore()
     nb.run_until_killed("last = fit(tracker.Trainer(tracker.Monitor()))")
     assert re.search(r"tracker's Monitor: thread.*--inexact", nb.run("%reitos continue", "error").text)
     nb.run("%reitos continue --inexact")
@@ -186,6 +188,7 @@ waiting = threads.apply_async(tracker.block)""")
 
 
 def test_cell_learns_once_of_its_outermost_loops_obstacle(nb):
+    nb.only_restore()
     nb.run("from reitos.autosave import service\nlink = socket.socket()")
     shown = nb.shown(nb.run("""def layers():
     inner = socket.socket()

@@ -252,6 +252,7 @@ def test_cell_that_cannot_pause_says_why_and_keeps_running(nb):
     assert "not in a Python loop" in request_pause(nb)[0]["evalue"]
     (nb.folder / "go").touch()
     assert nb.collect(request).status == "ok"
+    nb.only_restore()
     result = nb.pause("from reitos.autosave import service\nline = socket.socket()\nhold = True\n"
                       "while hold or service._active.pause.is_pending:\n"
                       "    hold = hold_if(hold); line.fileno()\n")

@@ -54,6 +54,8 @@ export interface Unfinished extends Autosave {
   queued: string[];
   /** Why its results may differ from an undisturbed run, which `command` accepts. */
   inexact: string | null;
+  /** What runs again before it continues, if its savepoint has gaps. */
+  set_up?: string;
   /** Why its savepoint is not offered, if that has failed to load or to continue. */
   failure?: string;
   /** The variables that it changes; null if they are too many. */

@@ -121,6 +121,7 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
       {stop?.refusal && <p role="alert"><b>Not continued:</b> {withCode(stop.refusal)}</p>}
       {stop?.isOutdated && <p role="alert"><b>Not continued:</b> {message('plan-outdated')}</p>}
       {inexact && <p><b>{message('cell-continues-inexactly', { why: inexact })}</b></p>}
+      {unfinished.set_up && <p>{message('cell-continues-by-rebuilding', { set_up: unfinished.set_up })}</p>}
       {stop?.isPending && <p>Comparing the notebook with its savepoint…</p>}
       {plan && <PlanView plan={plan} />}
       {hasChanges ? answers : waysToContinue}

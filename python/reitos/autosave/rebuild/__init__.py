@@ -18,5 +18,6 @@ unsaveable object as a *gap* (state/objects/gaps.py). To continue, attempt.py ta
 6. The files return to the savepoint, and the witness checks the repeated steps.
 
 Nothing changes before step 4. After any failure, a script replaces its process and takes the next way
-(script/fallback.py). docs/internals/rebuilding.md has the rules.
+(script/fallback.py). A notebook first runs earlier cells, and cannot replace its process: see notebook.py,
+notebook_gaps.py and notebook_way.py. docs/internals/rebuilding.md has the rules.
 """

@@ -29,7 +29,7 @@ from reitos.autosave.corrections.running_loops import progress_of
 from reitos.autosave.planning import consent
 from reitos.autosave.planning.changes import ChangePlan, Verdict
 from reitos.autosave.position import Position, waits_for_command
-from reitos.autosave.rebuild import copies, graph, loading, workers
+from reitos.autosave.rebuild import copies, graph, loading, ways, workers
 from reitos.autosave.rebuild.follower import Follower
 from reitos.autosave.rebuild.frames import Frames
 from reitos.autosave.rebuild.loading import Loader
@@ -110,8 +110,11 @@ class Attempt:
 
     # ---- before the first line ----
 
-    def begin(self, why: str) -> None:
-        """Prepares the cell to run its set-up. `why` completes "because". Raises NotResumable."""
+    def begin(self, why: str, cells: tuple[int, ...] = ()) -> None:
+        """Prepares the cell to run its set-up. Raises NotResumable.
+
+        `why` completes "because". `cells` are the earlier ones that the caller runs first.
+        """
         cell, autosave = self._cell, self._autosave
         frame_reader.require_supported_interpreter()
         if cell.source != autosave.source:
@@ -128,7 +131,9 @@ class Attempt:
         self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
-        cell.notices.show(message("rebuilding", place=autosave.where, why=why), False)
+        cell.notices.show(message("rebuilding", place=autosave.where, why=ways.name_cells(why, cells)), False)
+        if cells:
+            self._notes.append(message("earlier-cells-ran", cells=ways.describe_cells(cells)))
         cell.host.timer.call_soon(cell.host.timer.call_later, POLL_S, self._on_timer)
 
     def _read_outline(self) -> None:

@@ -30,6 +30,7 @@ from reitos.wording.messages import has_code, message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.boundaries import Site
+    from reitos.autosave.call_stack import Level
     from reitos.autosave.needs import Needs
     from reitos.autosave.position import Position
     from reitos.autosave.running_cell import RunningCell
@@ -49,6 +50,7 @@ class Rebuilding:
         self.is_possible = cell.host.is_script and ways.is_allowed(REBUILD)
         self.keeps_gaps = False
         self.reason = ""  # why this attempt was rebuilt, if it was
+        self.cells: tuple[int, ...] = ()  # the earlier ones of a notebook that ran again for it
         self.is_setting_up = False
         self.loaded: Event[[]] = Event()  # the set-up has ended, and the loop is about to go on
         self.fail: Callable[[str], NoReturn]  # ends a set-up; the host sets it
@@ -160,6 +162,12 @@ class Rebuilding:
                               for name, kind in classes if kind is not types.GeneratorType)
         kinds = {".".join(map(str, class_name(kind))) for _, kind in classes}
         return Gaps(why, tuple(names)[:NAMES_MAX], tuple(sorted(kinds)))
+
+    def after_save(self, levels: list[Level]) -> None:
+        """Lets a notebook ask the daemon whether to save again, which it cannot do during the save."""
+
+    def drop_gaps(self) -> None:
+        """Makes a notebook's next version encode all variables in the ordinary way."""
 
     @property
     def wants_repeat(self) -> bool:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from reitos.state.common import continue_options
 from reitos.state.common.continue_options import REBUILD, RESTORE
-from reitos.wording.messages import from_record, to_record
+from reitos.wording.losses import Note
+from reitos.wording.messages import from_record, message, to_record
 
 
 class Gaps(NamedTuple):
@@ -15,15 +16,48 @@ class Gaps(NamedTuple):
     why: str  # completes "because"
     names: tuple[str, ...] = ()  # of the variables that reach a gap, with its class
     kinds: tuple[str, ...] = ()  # the classes of the gaps that the rest of the program can reach
+    # Only in a notebook:
+    cells: tuple[int, ...] = ()  # the counts of the earlier cells that run again
+    variables: tuple[str, ...] = ()  # that they make
+    incomplete: tuple[str, ...] = ()  # all variables that were not saved completely before the cell
+    is_inexact: bool = False  # `--inexact` may restore the savepoint
 
     def to_record(self) -> dict[str, Any]:
-        return {"why": to_record(self.why), "names": list(self.names), "kinds": list(self.kinds)}
+        return {"why": to_record(self.why), "names": list(self.names), "kinds": list(self.kinds),
+                "cells": list(self.cells), "variables": list(self.variables),
+                "incomplete": list(self.incomplete), "inexact": self.is_inexact}
 
     @classmethod
     def from_record(cls, record: dict[str, Any] | None) -> Gaps | None:
         if record is None:
             return None
-        return cls(from_record(record["why"]), tuple(record["names"]), tuple(record["kinds"]))
+        return cls(from_record(record["why"]), tuple(record["names"]), tuple(record["kinds"]),
+                   tuple(record["cells"]), tuple(record["variables"]), tuple(record["incomplete"]),
+                   record["inexact"])
+
+
+def describe_cells(counts: tuple[int, ...]) -> str:
+    """Returns "cell [2]" or "cells [2], [5]"."""
+    listed = ", ".join(f"[{count}]" for count in counts)
+    return f"cell {listed}" if len(counts) == 1 else f"cells {listed}"
+
+
+def name_cells(why: str, counts: tuple[int, ...]) -> str:
+    """Adds the earlier cells that run again, if any, to a reason for rebuilding."""
+    return message("set-up-includes-cells", why=why, cells=describe_cells(counts)) if counts else why
+
+
+def split_cells(why: str) -> tuple[str, str]:
+    """Undoes name_cells(). Returns the reason, and the words for the cells, which may be empty."""
+    if not isinstance(why, Note) or why.code != "set-up-includes-cells":
+        return why, ""
+    return cast(str, why.fields["why"]), cast(str, why.fields["cells"])
+
+
+def describe_set_up(why: str) -> str:
+    """Returns what runs again before a notebook's cell continues, given a result of name_cells()."""
+    cells = split_cells(why)[1]
+    return message("set-up-with-cells", cells=cells) if cells else message("set-up-of-cell")
 
 
 def is_allowed(way: str) -> bool:

@@ -14,7 +14,7 @@ def instance_dict(v: object) -> Attributes:
     """The live dict; a new, empty one if the instance has none."""
     try:
         found: Attributes = object.__getattribute__(v, "__dict__")
-    except AttributeError:
+    except (AttributeError, TypeError):  # a proxy of wrapt raises the latter
         return {}
     return found
 

@@ -1,0 +1,214 @@
+"""Decides whether the savepoints of a notebook's cell keep gaps.
+
+A rebuild runs earlier cells again, and takes no corrections. So a cell keeps gaps only as a last resort:
+
+1. A savepoint is encoded for restoring, and lacks an object. Its obstacle is recorded as usual.
+2. The cell has no savepoint to restore, and no loop further out is likely to give one: the object is older than
+   the cell, or this is the outermost loop, or the same boundary has failed before.
+3. Earlier cells can make the older objects again (earlier_cells.py).
+4. The cell saves again, with gaps. If it cannot continue from that either, it saves a third time without them.
+
+Versions other than such savepoints never have gaps, so each change of the encoding writes all variables.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from reitos.autosave import NotResumable
+from reitos.autosave.boundaries import Site, site_of
+from reitos.autosave.obstacles import Inexact
+from reitos.autosave.protection import LOAD_FAILURE_CODES
+from reitos.autosave.rebuild import ways
+from reitos.autosave.rebuild.service import NOT_REENTERED_CODES, UNSAVED_CODES, Rebuilding, has_position
+from reitos.autosave.rebuild.ways import Gaps
+from reitos.autosave.verdict import FAILED
+from reitos.state.common.continue_options import REBUILD
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import Refusal
+from reitos.state.objects import placeholders
+from reitos.wording.losses import Note, code_of
+from reitos.wording.messages import has_code, message
+
+if TYPE_CHECKING:
+    from reitos.autosave.call_stack import Level
+    from reitos.autosave.needs import Needs
+    from reitos.autosave.position import Position
+    from reitos.autosave.running_cell import RunningCell
+    from reitos.state.saving.changes import Changes
+    from reitos.state.saving.saver import Saver
+
+
+class Candidate(NamedTuple):
+    """A savepoint that gaps may make resumable."""
+
+    reached: set[str]  # the variables that the rest of the cell can reach
+    is_inexact: bool  # `--inexact` accepts its obstacle
+
+
+def _list_incomplete(changes: Changes) -> set[str]:
+    """Returns the variables that the last save lacks a part of, with those that refer to them."""
+    found = set(changes.unsaved_names())
+    pending = list(found)
+    for name in pending:
+        users = changes.users.get(name, set()) - found - {None}
+        found |= users
+        pending += users
+    return found
+
+
+def _is_outermost(levels: list[Level]) -> bool:
+    return sum(isinstance(node, (ast.For, ast.While)) for level in levels for node in level.path) <= 1
+
+
+class NotebookRebuilding(Rebuilding):
+    """`is_possible` becomes true once the earlier cells are known."""
+
+    def __init__(self, cell: RunningCell, changes: Changes, saver: Saver) -> None:
+        super().__init__(cell, changes.forget)
+        self._ask = saver.ask
+        self.is_allowed = ways.is_allowed(REBUILD) and not cell.host.is_guest
+        self.incomplete = _list_incomplete(changes)  # before the cell's first attempt
+        self._set_up = Gaps("")  # its fields about the notebook go into each savepoint with gaps
+        self._candidate: Candidate | None = None  # the last savepoint, until after_save()
+        self._failed: set[Site] = set()
+        self._has_gaps_in_image = False
+        self._has_no_plan = False
+
+    # ---- the earlier cells ----
+
+    def _find_set_up(self, reached: set[str]) -> bool:
+        """Returns whether earlier cells can make what the cell needs, and remembers them. Not during a save."""
+        from reitos.autosave.rebuild import earlier_cells
+        cell = self._cell
+        if self._has_no_plan:
+            return False
+        try:
+            taken, own = earlier_cells.find_accesses(cell.source, cell.host)
+            head = self._ask("log", limit=0)[0]["head"]
+            past = earlier_cells.Past(self._ask, head, cell.execution.key, cell.count)
+            plan = earlier_cells.plan(past, taken | (reached - own), self.incomplete, cell.host)
+        except (NotResumable, Refusal, Closed) as error:
+            cell.notices.log(f"cell [{cell.count}] cannot be rebuilt: {error}")
+            self._has_no_plan = isinstance(error, NotResumable)
+            return False
+        self._set_up = self._set_up._replace(cells=plan.counts, variables=tuple(sorted(plan.names)),
+                                             incomplete=tuple(sorted(self.incomplete)))
+        self.is_possible = True
+        return True
+
+    def end_set_up(self, gaps: Gaps | None) -> None:
+        if gaps:
+            self._set_up = gaps
+            self.incomplete = set(gaps.incomplete)
+            self.is_possible = True
+        super().end_set_up(gaps)
+
+    def _review_rehearsal(self) -> None:
+        """Protects a cell whose savepoint has not loaded on trial, if its set-up can make the variable."""
+        loaded = self._cell.execution.loaded
+        if not self.is_allowed or loaded is None or loaded.state != FAILED or self._cell.execution.inexact:
+            return
+        why = Note(loaded.why)
+        if why.code not in LOAD_FAILURE_CODES:
+            return
+        name = str(why.fields.get("name", ""))
+        if name and not name.isidentifier():
+            return
+        self.incomplete.update(filter(None, [name]))
+        if self._find_set_up({name}):
+            reason = message("restoring-fails", why=why)
+            self._cell.protection.on_rebuildable(ways.name_cells(reason, self._set_up.cells))
+
+    def on_search(self, obstacle: str | None) -> bool:
+        if code_of(obstacle) in NOT_REENTERED_CODES and self._is_last_resort() and not self.is_possible:
+            self._find_set_up(set())
+        return super().on_search(obstacle)
+
+    # ---- saving ----
+
+    def _is_last_resort(self) -> bool:
+        execution = self._cell.execution
+        return self.is_allowed and (execution.where is None or execution.gaps is not None)
+
+    @contextlib.contextmanager
+    def encoding(self) -> Iterator[None]:
+        execution = self._cell.execution
+        is_at_loop = execution.counters is not None
+        has_gaps = self.keeps_gaps and is_at_loop
+        if not has_gaps:
+            self.drop_gaps()
+        elif not self._has_gaps_in_image:
+            self._forget_image()
+            self._has_gaps_in_image = True
+        gaps, last_name = execution.gaps, execution.last_name
+        if not is_at_loop:
+            execution.gaps = None
+        try:
+            with placeholders.keeping_gaps() if has_gaps else contextlib.nullcontext():
+                yield
+        finally:
+            if execution.last_name == last_name:
+                execution.gaps = gaps
+
+    def drop_gaps(self) -> None:
+        if self._has_gaps_in_image:
+            self._has_gaps_in_image = False
+            self._forget_image()
+
+    def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:
+        execution = self._cell.execution
+        if self.keeps_gaps:
+            obstacle = super().review(needs, missing, site, position)
+            if obstacle is not None or self._find_caveat(needs):
+                self._hopeless.add(site)
+                self.keeps_gaps = False
+            self._wants_repeat = not self.keeps_gaps
+        else:
+            obstacle = needs.find_obstacle(missing)
+            if obstacle is None:
+                obstacle = super().review(needs, missing, site, position)
+            elif site not in self._hopeless and self._may_help(obstacle, needs, missing):
+                reached = {*needs.search().variables, *position["needs"], *dict(needs.list_gaps())}
+                self._candidate = Candidate(reached, isinstance(obstacle, Inexact))
+        if obstacle is None and execution.gaps:
+            why, names, kinds, *_ = execution.gaps
+            execution.gaps = self._set_up._replace(why=why, names=names, kinds=kinds)
+        return obstacle
+
+    def _find_caveat(self, needs: Needs) -> Inexact | None:
+        from reitos.autosave import caveats
+        return caveats.as_obstacle(caveats.find(needs, needs.found), self._cell.host)
+
+    def _may_help(self, obstacle: str, needs: Needs, missing: Mapping[str, str]) -> bool:
+        """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""
+        if not has_code(obstacle, UNSAVED_CODES) or not self._is_last_resort() or self._has_no_plan:
+            return False
+        if needs.find_inexact() or self._find_caveat(needs):
+            return False
+        found, gaps = needs.found, [gap for _, gap in needs.list_gaps()]
+        if not all(map(found.variable_with_placeholder, gaps)):
+            return False  # such as the unfinished work of a thread, which no set-up brings back
+        lacking = [name for name in missing if needs.find_missing({name: ""})]
+        if any(name in self.incomplete and not name.isidentifier() for name in lacking):
+            return False  # it lies in a module, and no record says which cell has put it there
+        if not gaps and not lacking and not all(name.isidentifier() for name in self.incomplete):
+            return False  # likewise
+        refused: list[Any] = [gap.trail[-1] for gap in gaps]
+        refused += (trail[-1] for name in lacking for trail in found.refusals.get(name, {}).values())
+        return not any(map(has_position, refused))
+
+    def after_save(self, levels: list[Level]) -> None:
+        self._review_rehearsal()
+        candidate, self._candidate = self._candidate, None
+        if candidate is None:
+            return
+        site = site_of(levels)
+        is_lasting = site in self._failed or _is_outermost(levels) or candidate.reached & self.incomplete
+        self._failed.add(site)
+        if is_lasting and self._find_set_up(candidate.reached):
+            self._set_up = self._set_up._replace(is_inexact=candidate.is_inexact)
+            self.keeps_gaps = self._wants_repeat = True
