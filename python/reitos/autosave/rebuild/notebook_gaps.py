@@ -162,8 +162,10 @@ class NotebookRebuilding(Rebuilding):
     def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:
         execution = self._cell.execution
         if self.keeps_gaps:
-            obstacle = super().review(needs, missing, site, position)
-            if obstacle is not None or self._find_caveat(needs):
+            obstacle = super().review(needs, missing, site, position) or self._find_caveat(needs)
+            if obstacle is not None:
+                self._cell.notices.log(f"gaps do not make the savepoint resumable, because {obstacle}")
+                obstacle = Note(obstacle)  # no Inexact, because `--inexact` would restore the gaps
                 self._hopeless.add(site)
                 self.keeps_gaps = False
             self._wants_repeat = not self.keeps_gaps
@@ -187,10 +189,10 @@ class NotebookRebuilding(Rebuilding):
         """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""
         if not has_code(obstacle, UNSAVED_CODES) or not self._is_last_resort() or self._has_no_plan:
             return False
-        if needs.find_inexact() or self._find_caveat(needs):
+        if self._find_caveat(needs):
             return False
         found, gaps = needs.found, [gap for _, gap in needs.list_gaps()]
-        if not all(map(found.variable_with_placeholder, gaps)):
+        if any(len(gap.trail) == 1 and not found.variable_with_placeholder(gap) for gap in gaps):
             return False  # such as the unfinished work of a thread, which no set-up brings back
         lacking = [name for name in missing if needs.find_missing({name: ""})]
         if any(name in self.incomplete and not name.isidentifier() for name in lacking):
