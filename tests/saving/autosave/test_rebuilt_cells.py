@@ -177,12 +177,9 @@ def test_savepoint_that_does_not_load_is_rebuilt(nb):
 
 
 def test_restored_cell_that_raises_is_rebuilt_next(nb):
-    nb.run_until_killed("""import ctypes
-libc = ctypes.CDLL(None); libc.srand(7); del libc
-for i in range(5):
-    save_if(i == 1); kill_if(i == 3)
-    assert ctypes.CDLL(None).rand() != 1804289383  # the first without a seed""")
-    assert nb.run("%reitos continue", "error").reply["ename"] == "AssertionError"
+    nb.run_until_killed("os.dup2(os.pipe()[0], 200)\n"
+                        "for i in range(5): os.fstat(200); save_if(i == 1); kill_if(i == 3)")
+    assert nb.run("%reitos continue", "error").reply["ename"] == "OSError"
     assert "Running the set-up again" in nb.shown(nb.run("%reitos continue"))
     assert nb.value("i") == "4"
 
@@ -240,5 +237,5 @@ def test_batch_notebook(check):
             cli.env["FAIL"] = "1"
             assert "could not be rebuilt" in cli("run", "a.ipynb", "--resume", rc=1).err
             return
-        assert "cell [4]" in cli("run", "a.ipynb", "--resume").err
+        assert "Resuming inside cell 6" in cli("run", "a.ipynb", "--resume").err
         assert text_of(cli.read("a.out.ipynb")["cells"][-1]).strip() == expected()

@@ -72,7 +72,7 @@ def notices(result):
 
 @pytest.fixture
 def nb():
-    with closing(start_daemon(ENV, preload="json")) as daemon:
+    with closing(start_daemon({**ENV, "REITOS_CONTINUE": "restore"}, preload="json")) as daemon:
         notebook = LongCellNotebook(daemon, "a")
         notebook.library = Path(daemon.env["PYTHONPATH"], "things.py")
         notebook.library.write_text(LIBRARY)
@@ -115,7 +115,6 @@ def rehearse(cli, script, command=("train.py",), count=1):
 
 
 def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb):
-    nb.only_restore()
     pid = nb.pid()
     request = nb.c.execute_async(f"while things.goes_on('next'): pass\nvalue = things.Table('a')\n{LOOP}")
     await_status(nb, state="checked")
@@ -138,7 +137,6 @@ def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb)
 
 
 def test_a_failed_continuation_is_not_offered_again(nb):
-    nb.only_restore()
     nb.run("%env REITOS_PROTECTION_CHECKS=off")
     nb.run_until_killed("value = things.Table('a')\n"
                         "for i in range(4): save_if(i == 1); kill_if(i == 3); id(value)")
@@ -167,7 +165,6 @@ def test_a_cell_has_the_verdict_of_its_program(nb):
 
 
 def test_inexact_is_not_proposed_if_a_library_needs_the_lost_state(nb):
-    nb.only_restore()
     nb.library.with_name("tracker.py").write_text(
         "import socket\nlink = None\ndef init():\n    global link\n    link = socket.socket()\n"
         "def log():\n    link.fileno()\n")

@@ -4,7 +4,7 @@ A rebuild runs earlier cells again, and takes no corrections. So a cell keeps ga
 
 1. A savepoint is encoded for restoring, and lacks an object. Its obstacle is recorded as usual.
 2. The cell has no savepoint to restore, and no loop further out is likely to give one: the object is older than
-   the cell, or this is the outermost loop, or the same boundary has failed before.
+   the cell, or a running `with` block holds it, or this is the outermost loop, or this boundary has failed before.
 3. Earlier cells can make the older objects again (earlier_cells.py).
 4. The cell saves again, with gaps. If it cannot continue from that either, it saves a third time without them.
 
@@ -16,17 +16,18 @@ from __future__ import annotations
 import ast
 import contextlib
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from reitos.autosave import NotResumable
 from reitos.autosave.boundaries import Site, site_of
-from reitos.autosave.obstacles import Inexact
+from reitos.autosave.obstacles import LOOPS, Inexact
 from reitos.autosave.protection import LOAD_FAILURE_CODES
 from reitos.autosave.rebuild import ways
 from reitos.autosave.rebuild.service import NOT_REENTERED_CODES, UNSAVED_CODES, Rebuilding, has_position
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.autosave.verdict import FAILED
 from reitos.state.common.continue_options import REBUILD
+from reitos.state.common.reflection import class_name
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.objects import placeholders
@@ -41,12 +42,15 @@ if TYPE_CHECKING:
     from reitos.state.saving.changes import Changes
     from reitos.state.saving.saver import Saver
 
+WORKER_MODULES = {f"multiprocessing.{name}" for name in ("connection", "context", "pool", "process")}
+
 
 class Candidate(NamedTuple):
     """A savepoint that gaps may make resumable."""
 
     reached: set[str]  # the variables that the rest of the cell can reach
     is_inexact: bool  # `--inexact` accepts its obstacle
+    is_lasting: bool  # it lacks an object that is older than the cell, or that a running `with` block holds
 
 
 def _list_incomplete(changes: Changes) -> set[str]:
@@ -80,6 +84,15 @@ class NotebookRebuilding(Rebuilding):
 
     # ---- the earlier cells ----
 
+    def _find_head(self) -> int | None:
+        try:
+            head: int | None = self._ask("log", limit=0)[0]["head"]
+        except Refusal as error:
+            if not error.is_absence:
+                raise
+            return None  # this is the notebook's first cell
+        return head
+
     def _find_set_up(self, reached: set[str]) -> bool:
         """Returns whether earlier cells can make what the cell needs, and remembers them. Not during a save."""
         from reitos.autosave.rebuild import earlier_cells
@@ -88,8 +101,7 @@ class NotebookRebuilding(Rebuilding):
             return False
         try:
             taken, own = earlier_cells.find_accesses(cell.source, cell.host)
-            head = self._ask("log", limit=0)[0]["head"]
-            past = earlier_cells.Past(self._ask, head, cell.execution.key, cell.count)
+            past = earlier_cells.Past(self._ask, self._find_head(), cell.execution.key, cell.count)
             plan = earlier_cells.plan(past, taken | (reached - own), self.incomplete, cell.host)
         except (NotResumable, Refusal, Closed) as error:
             cell.notices.log(f"cell [{cell.count}] cannot be rebuilt: {error}")
@@ -175,7 +187,8 @@ class NotebookRebuilding(Rebuilding):
                 obstacle = super().review(needs, missing, site, position)
             elif site not in self._hopeless and self._may_help(obstacle, needs, missing):
                 reached = {*needs.search().variables, *position["needs"], *dict(needs.list_gaps())}
-                self._candidate = Candidate(reached, isinstance(obstacle, Inexact))
+                is_lasting = Note(obstacle).fields.get("name") == LOOPS or bool(reached & self.incomplete)
+                self._candidate = Candidate(reached, isinstance(obstacle, Inexact), is_lasting)
         if obstacle is None and execution.gaps:
             why, names, kinds, *_ = execution.gaps
             execution.gaps = self._set_up._replace(why=why, names=names, kinds=kinds)
@@ -189,19 +202,26 @@ class NotebookRebuilding(Rebuilding):
         """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""
         if not has_code(obstacle, UNSAVED_CODES) or not self._is_last_resort() or self._has_no_plan:
             return False
-        if self._find_caveat(needs):
-            return False
+        if why := self._find_caveat(needs) or self._find_unfillable(needs, missing):
+            self._cell.notices.log(f"gaps would not make the savepoint resumable, because {why}")
+        return not why
+
+    def _find_unfillable(self, needs: Needs, missing: Mapping[str, str]) -> str:
+        """Returns, for the log, what the cell needs that no set-up brings back, or an empty string."""
         found, gaps = needs.found, [gap for _, gap in needs.list_gaps()]
         if any(len(gap.trail) == 1 and not found.variable_with_placeholder(gap) for gap in gaps):
-            return False  # such as the unfinished work of a thread, which no set-up brings back
+            return "a thread has unfinished work"
         lacking = [name for name in missing if needs.find_missing({name: ""})]
-        if any(name in self.incomplete and not name.isidentifier() for name in lacking):
-            return False  # it lies in a module, and no record says which cell has put it there
-        if not gaps and not lacking and not all(name.isidentifier() for name in self.incomplete):
-            return False  # likewise
-        refused: list[Any] = [gap.trail[-1] for gap in gaps]
-        refused += (trail[-1] for name in lacking for trail in found.refusals.get(name, {}).values())
-        return not any(map(has_position, refused))
+        in_modules = {name for name in self.incomplete if not name.isidentifier()}
+        if in_modules.intersection(lacking) or (in_modules and not gaps and not lacking):
+            return "no record says which cell has made an object in a module"
+        trails = [gap.trail for gap in gaps]
+        trails += (trail for name in lacking for trail in found.refusals.get(name, {}).values())
+        if any(has_position(trail[-1]) for trail in trails):
+            return "a fresh iterator would start over"
+        if any(class_name(type(part))[0] in WORKER_MODULES for trail in trails for part in trail):
+            return "the state of a notebook's worker processes is not saved"
+        return ""
 
     def after_save(self, levels: list[Level]) -> None:
         self._review_rehearsal()
@@ -209,7 +229,7 @@ class NotebookRebuilding(Rebuilding):
         if candidate is None:
             return
         site = site_of(levels)
-        is_lasting = site in self._failed or _is_outermost(levels) or candidate.reached & self.incomplete
+        is_lasting = candidate.is_lasting or site in self._failed or _is_outermost(levels)
         self._failed.add(site)
         if is_lasting and self._find_set_up(candidate.reached):
             self._set_up = self._set_up._replace(is_inexact=candidate.is_inexact)
