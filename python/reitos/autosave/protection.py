@@ -124,7 +124,8 @@ class Protection:
             if not self._cell.rebuilding.reason:
                 self._warn_once("gaps", execution.loaded.describe())
         elif why and code_of(why) in DISTRUST_CODES:
-            execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, self._cell.rebuilding.cells), rebuilds=True)
+            why = ways.name_cells(why, self._cell.rebuilding.cells)
+            execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
         elif self._had_gaps:
             execution.loaded = None
         self._had_gaps = gaps is not None

@@ -1,4 +1,4 @@
-"""A notebook's cell whose savepoints have gaps runs its set-up again, with the earlier cells that belong to it."""
+"""A notebook's cell with gaps runs its set-up again, with the earlier cells that belong to it."""
 
 import contextlib
 import random
@@ -29,7 +29,8 @@ class Learner:
     def step(self, x):
         self.near.send(b"x")
         self.weight += self.rate * x * len(self.far.recv(1)) + random.random()"""
-CELLS = "rate, data = 2, [1, 2, 3, 4, 5, 6]", "learner = Learner(rate); print('made')", "random.seed(1); print('other')"
+CELLS = ("rate, data = 2, [1, 2, 3, 4, 5, 6]", "learner = Learner(rate); print('made')",
+         "random.seed(1); print('other')")
 TRAINING = """data = [x * 10 for x in data]
 for i in range(6):
     learner.step(data[i])
@@ -85,7 +86,8 @@ def test_crash_runs_only_the_cell_that_made_the_object(nb):
 
 def test_second_crash_starts_from_the_same_variables(nb):
     run_cells(nb)
-    nb.run_until_killed(TRAINING.format("save_if(i == 0); kill_if(i == 1); save_if(i == 3, 'b'); kill_if(i == 4, 'c')"))
+    cues = "save_if(i == 0); kill_if(i == 1); save_if(i == 3, 'b'); kill_if(i == 4, 'c')"
+    nb.run_until_killed(TRAINING.format(cues))
     nb.run("added = 1")
     nb.run_until_killed("%reitos continue")
     nb.run("%reitos continue")
@@ -108,7 +110,8 @@ def test_object_of_the_cell_itself_needs_no_earlier_cell(nb):
     assert nb.value("result") == expected()
 
 
-@pytest.mark.parametrize("before", ["assert not os.path.exists('cue-kill')", "if not os.path.exists('cue-kill'):"],
+@pytest.mark.parametrize("before", ["assert not os.path.exists('cue-kill')",
+                                    "if not os.path.exists('cue-kill'):"],
                          ids=["raises", "goes_another_way"])
 def test_failed_set_up_puts_the_variables_back(nb, before):
     run_cells(nb)
@@ -162,7 +165,8 @@ def test_earlier_training_does_not_run_again(nb):
 
 
 def test_option_rebuilds_a_cell_without_gaps(nb):
-    nb.run_until_killed("print('set-up'); seen = []\nfor i in range(5): seen += [i]; save_if(i == 1); kill_if(i == 3)")
+    nb.run_until_killed("print('set-up'); seen = []\n"
+                        "for i in range(5): seen += [i]; save_if(i == 1); kill_if(i == 3)")
     nb.run("os.environ['REITOS_CONTINUE'] = 'rebuild'")
     assert "set-up" in nb.run("%reitos continue").text
     assert nb.value("seen") == "[0, 1, 2, 3, 4]"
@@ -186,7 +190,8 @@ def test_restored_cell_that_raises_is_rebuilt_next(nb):
 
 def test_cells_that_shared_a_lost_save_run_again(nb):
     timers = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
-    nb.run(f"{timers}\n__import__('autosave_cues').misjudge_long_cells()\nx = __import__('numpy').zeros(500_000)")
+    nb.run(f"{timers}\n__import__('autosave_cues').misjudge_long_cells()\n"
+           "x = __import__('numpy').zeros(500_000)")
     nb.calm(compared=False)
     for cell in CELLS:
         nb.run(f"x += 1; {cell}")
@@ -225,8 +230,9 @@ def test_crash_is_continued_automatically(nb):
     assert nb.value("result") == expected()
 
 
-@pytest.mark.parametrize("check", ["", pytest.param("assert 'FAIL' not in os.environ", marks=pytest.mark.extended)],
-                         ids=["continues", "starts_again"])
+@pytest.mark.parametrize("check", [
+    "", pytest.param("assert 'FAIL' not in os.environ", marks=pytest.mark.extended),
+], ids=["continues", "starts_again"])
 def test_batch_notebook(check):
     with contextlib.closing(Cli()) as cli:
         cli.env.update(PYTHONPATH=install_cues(cli.home), REITOS_STATE_AUTOSAVE="1000000")

@@ -44,7 +44,8 @@ DOUBTS = {
 
 
 def test_only_a_loop_that_needs_hidden_state_is_told_so(tmp_path):
-    env = {"PYTHONPATH": f"{tmp_path}:{install_cues(tmp_path)}", "REITOS_STATE_AUTOSAVE": "1000000"}
+    env = {"PYTHONPATH": f"{tmp_path}:{install_cues(tmp_path)}", "REITOS_STATE_AUTOSAVE": "1000000",
+           "REITOS_CONTINUE": "restore"}
     with contextlib.closing(GpuLab(tmp_path, torch=True, lend_gpus=False, env=env)) as lab:
         nb = lab.notebook(CUES, SETUP, MODELS)
         nb.calm()

@@ -128,6 +128,8 @@ class Bench(contextlib.ExitStack):
         *before, training, _ = self._cells(run)
         with ReitosKernel(self._server, f"{run.name}-{point}") as kernel:
             run_all(kernel, before)
+            if run.refusal:  # of restoring
+                run_all(kernel, ["%env REITOS_CONTINUE=restore"])
             kernel.settle(compared=False)
             self._plan.write_text(json.dumps({"point": point, "pid": kernel.pid}))
             self._uploads.reset(kernel.pid if point == "upload" else None)

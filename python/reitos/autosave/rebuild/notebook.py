@@ -115,7 +115,7 @@ class CellRebuild:
             raise Edited(message("rebuild-takes-no-changes", what="an earlier cell"))
 
     def _keep_later_work(self, later: LaterChanges) -> None:
-        """Remembers the variables that later cells have added. Raises NotResumable if they have changed others."""
+        """Remembers the variables that later cells have added. Raises NotResumable if they changed others."""
         saved = {entry["name"] for entry in later.savepoint["names"]}
         changed: set[str] = set()
         for step in later.history.steps:
@@ -141,7 +141,7 @@ class CellRebuild:
         if not namespace.keys() >= set(gaps.variables):
             return False
         variables = {name: namespace[name] for name in gaps.variables}
-        return not substitutes.find_partial(variables) and not any(map(substitutes.is_closed, variables.values()))
+        return not (substitutes.find_partial(variables) or any(map(substitutes.is_closed, variables.values())))
 
     def _take_back_assignments(self, past: Past, head: int) -> None:
         """Keeps the live objects, except where the cell has replaced its own inputs, as `x = x / 255` does."""

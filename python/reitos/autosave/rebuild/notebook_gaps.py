@@ -4,7 +4,7 @@ A rebuild runs earlier cells again, and takes no corrections. So a cell keeps ga
 
 1. A savepoint is encoded for restoring, and lacks an object. Its obstacle is recorded as usual.
 2. The cell has no savepoint to restore, and no loop further out is likely to give one: the object is older than
-   the cell, or a running `with` block holds it, or this is the outermost loop, or this boundary has failed before.
+   the cell, or a running `with` block holds it, or this loop is the outermost or has failed before.
 3. Earlier cells can make the older objects again (earlier_cells.py).
 4. The cell saves again, with gaps. If it cannot continue from that either, it saves a third time without them.
 
@@ -23,7 +23,7 @@ from reitos.autosave.boundaries import Site, site_of
 from reitos.autosave.obstacles import LOOPS, Inexact
 from reitos.autosave.protection import LOAD_FAILURE_CODES
 from reitos.autosave.rebuild import ways
-from reitos.autosave.rebuild.service import NOT_REENTERED_CODES, UNSAVED_CODES, Rebuilding, has_position
+from reitos.autosave.rebuild.service import NOT_REENTERED_CODES, UNSAVED_CODES, Rebuilding
 from reitos.autosave.rebuild.ways import Gaps
 from reitos.autosave.verdict import FAILED
 from reitos.state.common.continue_options import REBUILD
@@ -31,6 +31,7 @@ from reitos.state.common.reflection import class_name
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.objects import placeholders
+from reitos.state.objects.gaps import has_position
 from reitos.wording.losses import Note, code_of
 from reitos.wording.messages import has_code, message
 

@@ -62,7 +62,7 @@ def select_payload(value: object, held: dict[str, Any]) -> dict[str, Any]:
             if name in PAYLOAD or (is_derived and not is_log and not name.startswith("_"))}
 
 
-def _has_position(value: Any) -> bool:
+def has_position(value: Any) -> bool:
     """Returns whether the object gives items in an order, so that a fresh one would repeat them."""
     if type(value) is types.GeneratorType:
         return not value.gi_running  # the set-up makes a running one run again
@@ -137,7 +137,7 @@ def describe(value: object, path: str, why: str) -> tuple[How, bool]:
         held = select_payload(value, held)
     try:
         exported = _export_state(value)
-        is_renewable = exported is not None or not _has_position(value)
+        is_renewable = exported is not None or not has_position(value)
     except Exception:  # noqa: BLE001 - it has state that cannot be had, so the savepoint is refused
         exported, is_renewable = None, False
     kind = ".".join(map(str, class_name(type(value))))

@@ -53,7 +53,7 @@ def attributes_without_handles(layout: by_attributes.Layout, handles: frozenset[
 
 
 def is_export(v: object, held: dict[str, object], reduced: Any) -> bool:
-    """Returns whether a reducer has packed an object of attributes into bytes, as that of a Keras 2 model does.
+    """Returns whether a reducer has packed an object of attributes into bytes, as Keras 2 does.
 
     Those bytes cannot be loaded into the object that a set-up has made, but the attributes can.
     """
