@@ -90,7 +90,9 @@ class Switch:
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
         calls = _active.calls
-        if calls is None or not calls.applies_to(sys._getframe(1)):
+        if calls is None or calls.is_plain_read(self.__wrapped__, args, named):
+            return self.__wrapped__(*args, **named)
+        if not calls.applies_to(sys._getframe(1)):
             return self.__wrapped__(*args, **named)
         result = calls.call(self.__wrapped__, args, named)
         if type(result) is int and self.__name__ == "open":
@@ -146,6 +148,10 @@ class Calls(FileCalls):
                 self._search(holder)
         popen = sys.modules["subprocess"].Popen
         self._places.append(Place(popen, "__init__", popen.__init__, self._wrap_popen(popen.__init__)))
+
+    def is_plain_read(self, plain: Function, args: tuple[Any, ...], named: dict[str, Any]) -> bool:
+        """Returns True if a quick check shows that the call needs no translation."""
+        return self._thread.is_plain
 
     def applies_to(self, caller: FrameType | None) -> bool:
         """Returns whether a call from this frame is the program's, and so goes through the view."""

@@ -6,10 +6,12 @@ would change an output, as `rm -r out` does. The first set-up has run it already
 
 from __future__ import annotations
 
+import _io
 import functools
 import glob
 import inspect
 import os
+import posix
 import re
 import sys
 from collections.abc import Callable
@@ -32,6 +34,7 @@ FOR_PROGRAM = (__name__, calls.__name__, file_calls.__name__, native_writes.__na
                "reitos.state.adapters.")
 STANDARD = os.path.dirname(os.__file__) + os.sep, "<frozen "
 LIBRARIES = "sqlite3", "h5py._hl.files", "cv2"  # those that announce no writes to native_writes.py
+READERS = posix.stat, posix.lstat, posix.access, posix.listdir, posix.scandir
 REMOVES = re.compile(r"\b(rm|rmdir|unlink)\b")
 
 
@@ -113,6 +116,26 @@ class FirstCalls(Calls):
         self._is_on = False
         super().__init__(view, descriptors, FirstPrograms(view))
         self._add(self._wrap(os.chdir, self._translating(view.to_enter)))
+
+    def is_plain_read(self, plain: Function, args: tuple[Any, ...], named: dict[str, Any]) -> bool:
+        """Recognizes a read far from the outputs by its folder, since a data set may have millions of files."""
+        if self._thread.is_plain:
+            return True
+        if plain is _io.open:
+            if (args[1] if len(args) > 1 else named.get("mode", "r")) not in ("r", "rb", "rt"):
+                return False
+        elif plain not in READERS or "dir_fd" in named:
+            return False
+        name = os.fspath(args[0]) if args and isinstance(args[0], os.PathLike) else args and args[0]
+        if type(name) is not str or name.endswith(".."):
+            return False
+        folder = name.rpartition("/")[0]
+        if not name.startswith("/"):
+            folder = f"{posix.getcwd()}/{folder}"
+        if folder not in self._first_view.is_far:
+            with self.plainly():
+                self._first_view.classify(folder)
+        return self._first_view.is_far.get(folder, False)
 
     def applies_to(self, caller: FrameType | None) -> bool:
         if not self._is_on or self._thread.is_plain or _is_engine(caller):

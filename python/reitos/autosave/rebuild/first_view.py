@@ -27,6 +27,7 @@ from reitos.autosave.setup.overlay import Overlay
 from reitos.state.common.ignored_paths import is_followed
 
 JOURNAL = "created"
+FOLDERS_MAX = 10_000
 
 
 @dataclass
@@ -78,6 +79,7 @@ class FirstView(View):
         self.is_unchanged = False
         self.moves: dict[str, str] = {}  # from fresh names to the saved ones, once the set-up has ended
         self.has_skipped_program = False
+        self.is_far: dict[str, bool] = {}  # by a folder as the program spells it: no entry concerns the view
         self._since_ns = outputs.since_ns
         self._origins = outputs.origins
         self._known = set(outputs.known)
@@ -100,6 +102,13 @@ class FirstView(View):
             return True
         return any(each in self._known or each in self._hidden or each in self.created
                    for each in with_parents(path))
+
+    def classify(self, folder: str) -> None:
+        """Adds an absolute path to `is_far`."""
+        if len(self.is_far) >= FOLDERS_MAX:
+            self.is_far.clear()
+        real = self.shown(os.path.realpath(folder or "/"))
+        self.is_far[folder] = real != "/" and real not in self._around and not self.concerns(real + "/entry")
 
     def locate(self, path: str, follows_link: bool) -> str | None:
         located = Overlay.locate(self, path, follows_link)
@@ -208,6 +217,7 @@ class FirstView(View):
                 with contextlib.suppress(OSError):  # it holds a cache or a lock, and is hidden instead
                     os.rmdir(path)
         self.created.discard(path)
+        self.is_far.clear()
         if os.path.lexists(path):
             self._hidden.add(path)
 
