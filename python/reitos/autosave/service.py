@@ -114,6 +114,11 @@ def _defers_interrupt(frame: types.FrameType) -> bool:
     return False
 
 
+def _drop_gaps() -> None:
+    if _active is not None:
+        _active.rebuilding.drop_gaps()
+
+
 def _step_hooks() -> dict[Any, Any] | None:
     return getattr(sys.modules.get("torch.optim.optimizer"), "_global_optimizer_post_hooks", None)
 
@@ -160,7 +165,7 @@ class Autosaver:
         self._cells, self._notices, self._saver = cells, notices, saver
         self._recovery, self._checkout, self._notebook = recovery, checkout, notebook
         self._constants = Constants()
-        saver.savepoint_requested.subscribe(lambda: _active and _active.rebuilding.drop_gaps())
+        saver.savepoint_requested.subscribe(_drop_gaps)
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
         self.write_terms = WriteTerms()

@@ -176,10 +176,12 @@ def test_batch_cell_starts_again(machine, failure):
     machine.notebook("a.ipynb", code("starts = 0"), code(f"starts += 1\n{RESUMING}"),
                      code("assert starts == 1"))
     run = "run", "a.ipynb", "--resume"
+    machine.env["REITOS_CONTINUE"] = "restore"
     machine(*run, rc=1)
     fragile.set_failure(machine.work, failure)
     if failure == "raise":
-        assert "ZeroDivisionError" in machine(*run, rc=1, env=machine.env | KEPT).err
+        kept = machine.env | {"REITOS_CONTINUE": "kept,restore"}
+        assert "ZeroDivisionError" in machine(*run, rc=1, env=kept).err
     assert "REITOS_CONTINUE=kept" in machine(*run).err
     outputs = machine.read("a.out.ipynb")["cells"][1]["outputs"]
     assert "".join("".join(output.get("text", "")) for output in outputs) == "4 5 6 "

@@ -15,7 +15,7 @@ import contextlib
 import time
 import types
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable
 from reitos.autosave.rebuild import ways, workers
