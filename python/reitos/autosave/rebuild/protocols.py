@@ -106,13 +106,6 @@ def _is_variable(live: Any) -> bool:
     return any(class_name(base) == ("tensorflow.python.ops.variables", "Variable") for base in MRO(type(live)))
 
 
-def _assign_variable(live: Any, copy: Any) -> None:
-    """Gives a variable of TensorFlow the saved value, and the ID under which the saved optimizers know it."""
-    live.assign(copy)
-    if "_unique_id" in attributes.instance_dict(copy):
-        live._unique_id = live.handle._unique_id = copy._unique_id
-
-
 def _plain_state(saved: Call) -> Any:
     """Returns the state of the object's own reducer, without what we have added around it."""
     state, setter = saved.state, saved.setter
@@ -240,7 +233,7 @@ def _match_call(saved: Call, live: Any) -> Pair | None:
         return pairs.Refilled(saved, live, [*pairs.attribute_parts(saved.state[0], state[0]),
                                             *pairs.item_parts(saved.state[1:], state[1:])])
     if _is_variable(live):
-        return Imported(saved, live, _assign_variable)
+        return Imported(saved, live, lambda live, copy: live.assign(copy))
     if saved.function is type(live) and (pair := _match_collection(saved, live)):
         return pair
     if _is_empty_constructor(saved, live):

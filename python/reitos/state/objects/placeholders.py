@@ -81,10 +81,6 @@ def keeping_gaps() -> Iterator[None]:
         _keeps_gaps = outer
 
 
-def keeps_gaps() -> bool:
-    return _keeps_gaps
-
-
 def _is_barrier(v: object) -> bool:
     """An adapter leaves out what it can recreate, such as idle connections."""
     return any(map(adapters.rule_for, MRO(type(v)))) or substitutes.is_closed(v)

@@ -32,9 +32,7 @@ from reitos.state.objects import (
     native_types,
     parts,
     pickling_code,
-    placeholders,
     round_trip,
-    substitutes,
 )
 from reitos.state.process import credentials
 from reitos.state.process.caches import is_cache_name
@@ -52,16 +50,6 @@ def attributes_without_handles(layout: by_attributes.Layout, handles: frozenset[
     return AS_FIELDS, *layout.fields(v)
 
 
-def is_export(v: object, held: dict[str, object], reduced: Any) -> bool:
-    """Returns whether a reducer has packed an object of attributes into bytes, as Keras 2 does.
-
-    Those bytes cannot be loaded into the object that a set-up has made, but the attributes can.
-    """
-    if type(reduced) is not tuple or len(reduced) != 2 or reduced[0] is type(v) or not held:
-        return False
-    return list(map(type, reduced[1])) == [bytes] and substitutes.has_only_attributes(type(v))
-
-
 def attributes_or_reducer(save: Handlers, known: dict[int, tuple[str, str]],
                           layout: by_attributes.Layout | None, handles: frozenset[str], v: Any) -> How:
     if id(v) in known:
@@ -72,8 +60,6 @@ def attributes_or_reducer(save: Handlers, known: dict[int, tuple[str, str]],
     if layout and is_plain and not secrets:
         return AS_FIELDS, *layout.fields(v)
     reduced: Any = guarded_reducer.reduce(v, held)
-    if placeholders.keeps_gaps() and is_export(v, held, reduced):
-        return AS_FIELDS, *by_attributes.Layout(type(v), find(*class_name(type(v))) is type(v)).fields(v)
     if complete := built_in.completions.get(class_name(type(v))):
         reduced = complete(v, reduced)
     withheld = save.credentials.left_out(v, held, secrets, reduced)
