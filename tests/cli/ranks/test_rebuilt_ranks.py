@@ -134,6 +134,7 @@ for fold in range(2):
         child_cues.step(rank, 5 * fold + step)
 '''
 FAULTS = START + '''
+open(f"out/loss{rank}", "w").close()  # a plain start finds the log of the first attempt
 head = nn.Linear(2, 3 if has_fault(rank, "shape") else 2)
 if has_fault(rank, "error"):
     raise ValueError("no licence")
