@@ -288,7 +288,8 @@ def test_deepspeed_is_rebuilt(job, stages):
 @pytest.mark.extended
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("fault", "why"), [
-    ("error", "ValueError: no licence"), ("shape", "head.weight"), ("collective", "a further collective"),
+    ("error", "ValueError: no licence"), ("shape", "has the shape [3, 2]"),
+    ("collective", "a further collective"),
 ], ids=["error", "shape", "collective"])
 def test_ranks_fall_back_together(job, fault, why):
     job.write(FAULTS)
