@@ -61,8 +61,8 @@ struct dec {
     PyObject *only;        /* borrowed set: no other names are made; may be NULL */
     PyObject *live;        /* borrowed dict of values to refer to instead of copies; may be NULL */
     PyObject *copied;      /* borrowed set that gets the names read for `only`; may be NULL */
-    PyObject *graph;       /* borrowed; may be NULL. It is then `ctx` too; see decode() in module.c */
-    PyObject *translate;   /* owned; may be NULL. See decode() in module.c */
+    PyObject *graph;     /* borrowed; may be NULL. It is then `ctx` too; see decode() in module.c */
+    PyObject *translate; /* owned; may be NULL. See decode() in module.c */
     struct buffers *known; /* NULL; else learns of the large buffers */
     int fd;                /* -1: the image is in memory only */
     uint32_t first;        /* segment that is read outermost */

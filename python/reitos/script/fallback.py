@@ -162,6 +162,7 @@ class Fallback:
         The command takes neither the previous savepoint nor a kept one unasked if that displaces newer work.
         """
         from reitos.autosave.checks import newer_work
+        from reitos.autosave.rebuild import ways
         if not self.is_allowed:
             return True
         files = self._keeper.files
@@ -172,7 +173,9 @@ class Fallback:
                 return False
         if not self.failures.count:
             return True
-        if newer_work.has_newer_state(found.undo_log, files, gather):
+        needs_set_up = bool(found.gaps) or not ways.is_allowed(RESTORE)
+        has_no_way = gather("no way", ["yes"] * (needs_set_up and self.failures.has_rebuilt))
+        if has_no_way or newer_work.has_newer_state(found.undo_log, files, gather):
             self.start_plainly()
             return False
         report(message("previous-savepoint-tried", why=from_record(self.failures.why)))

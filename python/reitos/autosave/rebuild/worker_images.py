@@ -16,7 +16,7 @@ from reitos.state.common import continue_options
 from reitos.state.common.reflection import MAIN_MODULES, is_a, own_modules
 from reitos.state.common.restored import Report, missing_of
 from reitos.state.objects import findings, gaps, placeholders
-from reitos.state.process import modules
+from reitos.state.process import modules, secret_values
 from reitos.wording.messages import message
 from reitos.wording.stored_reasons import PART_PREFIX
 
@@ -58,7 +58,8 @@ def encode(variables: dict[str, Any], ambient: dict[str, Any]) -> Image:
     """Raises NotResumable if a variable is not saved, or would be loaded inexactly."""
     with (open(_state.memory_file("reitos-worker"), "rb") as file, placeholders.keeping_gaps(),
           findings.collecting() as found):
-        options = {"globals": find_namespace(), "ambient": ambient, "lost": {}}
+        secrets = secret_values.Concealer(find_namespace()).option()
+        options = {"globals": find_namespace(), "ambient": ambient, "lost": {}, "secrets": secrets}
         report = _state.encode(variables, file.fileno(), options)
         for name, why in missing_of(Report(report)).items():
             raise NotResumable(message("worker-variable-unsaved", name=name, why=why))

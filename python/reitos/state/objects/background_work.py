@@ -12,7 +12,6 @@ import copyreg
 import functools
 import queue
 import sys
-import sys
 import threading
 import types
 from collections.abc import Iterator

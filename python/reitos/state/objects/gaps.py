@@ -13,7 +13,6 @@ import mmap
 import types
 from typing import Any
 
-from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import MRO, class_name, is_a, lookup
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects import attributes, compressed_logs, substitutes
@@ -35,6 +34,10 @@ MEMORY_BYTES_MAX = 256 << 20
 MANAGED_DATA = {"dict", "list", "Value", "Array", "Namespace"}  # the kinds of a manager's objects
 
 Exported = tuple[str, object]  # the method that imports a state, and that state
+
+
+class _NotExported(Exception):
+    """The object has state that a savepoint cannot hold."""
 
 
 def _is_plumbing_class(kind: type) -> bool:
@@ -86,11 +89,11 @@ def _holds_only_data(kind: Any) -> bool:
 
 
 def _export_memory(value: Any) -> Exported:
-    """Raises Unsaveable if there is too much."""
+    """Returns the bytes of a buffer, and the position in a map. Raises _NotExported if they are too many."""
     view = memoryview(value)
     position = value.tell() if type(value) is mmap.mmap else None
     if not view.readonly and view.nbytes > MEMORY_BYTES_MAX:
-        raise Unsaveable("it is too large")
+        raise _NotExported
     return MEMORY, (b"" if view.readonly else bytes(value), position)
 
 
@@ -98,7 +101,7 @@ def _export_state(value: Any) -> Exported | None:
     """Returns the state that the object has outside its attributes, if there is a way to get it."""
     if _is_proxy(value):
         if value._token.typeid in ("Queue", "JoinableQueue") and value.qsize():
-            raise Unsaveable("it has items")
+            raise _NotExported
         return (PROXY, value._getvalue()) if value._token.typeid in MANAGED_DATA else None
     if type(value) is mmap.mmap or _holds_only_data(type(value)):
         return _export_memory(value)

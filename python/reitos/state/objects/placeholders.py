@@ -246,7 +246,8 @@ class Planner:
         if shown(name) and len(paths := lost.setdefault(name, {})) < PATHS_MAX:
             paths[path] = why
         holder = owners[-1] if owners else None
-        findings.report_gap(name, findings.Gap(trail, f"{path}: {why}", True, holder, is_renewable=is_renewable))
+        gap = findings.Gap(trail, f"{path}: {why}", True, holder, is_renewable=is_renewable)
+        findings.report_gap(name, gap)
         return how
 
 
