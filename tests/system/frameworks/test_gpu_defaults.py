@@ -1,11 +1,12 @@
 """The libraries continue on the CUDA doubles with their defaults, which differ from those on a CPU.
 
 Launches compute nothing there, so these tests compare what is copied and what Python counts. A loss is
-whatever its memory held before, so the witness may differ.
+whatever its memory held before, so the witness is removed before a cell continues.
 """
 
 import re
 from dataclasses import replace
+from pathlib import Path
 
 import hub_layers
 import pytest
@@ -65,6 +66,12 @@ def gpu(tmp_path):
     return {**cuda.env, **hub_layers.install(tmp_path / "hub")}
 
 
+def continue_without_witness(kernel):
+    for path in Path(kernel.server.data).rglob("witness"):
+        path.unlink()
+    return kernel.continue_cell()
+
+
 def assert_quiet(kernel):
     assert not [notice.text for notice in kernel.notices if notice.warning]
 
@@ -79,7 +86,7 @@ def test_pretrained_model_continues_with_the_layers_of_the_hub(gpu, name):
         assert hub_layers.module_name("activation") in before
         killed = kernel.run(training)
         assert killed.error.startswith("KernelDied"), killed.text()
-        output = kernel.continue_cell()
+        output = continue_without_witness(kernel)
         assert not output.error, (output.text()[-3000:], kernel.notices)
         assert run_all(kernel, [report, "print(steps)"]) == [before, "[1, 2, 3, 4, 5, 6]\n"]
         assert_quiet(kernel)
@@ -100,7 +107,7 @@ def test_stock_classes_continue_on_the_default_device(gpu, framework, run):
     training, count = re.subn(r'accelerator="cpu",|use_cpu=True,', "", framework.training)
     assert count == 1
     with Bench(replace(framework, training=training), None, gpu) as bench, bench.killed(run, "step") as kernel:
-        output = kernel.continue_cell()
+        output = continue_without_witness(kernel)
         assert not output.error, (output.text()[-3000:], kernel.notices)
         assert run_all(kernel, ["print(torch.cuda.max_memory_allocated() > 0)"]) == ["True\n"]
         assert_quiet(kernel)

@@ -106,6 +106,27 @@ def _is_variable(live: Any) -> bool:
     return any(class_name(base) == ("tensorflow.python.ops.variables", "Variable") for base in MRO(type(live)))
 
 
+def _exports_weights(saved: Call, live: Any) -> bool:
+    """Returns whether a model has pickled itself as one archive, and takes weights as those of Keras do."""
+    has_protocol = all(lookup(type(live), name) for name in ("get_weights", "set_weights"))
+    is_same_package = name_of(saved.function)[0].partition(".")[0] in {
+        str(class_name(base)[0]).partition(".")[0] for base in MRO(type(live))}
+    return has_protocol and is_same_package and list(map(type, saved.args)) == [bytes]
+
+
+def _transfer_weights(live: Any, copy: Any) -> None:
+    """Gives a model the weights of its copy, and its optimizer that one's. Raises ValueError if they differ."""
+    live.set_weights(copy.get_weights())
+    saved, optimizer = getattr(copy, "optimizer", None), getattr(live, "optimizer", None)
+    if saved is None or optimizer is None:
+        return
+    optimizer.build(live.trainable_variables)  # it would otherwise do so in its first step
+    for variable, value in zip(optimizer.variables, saved.variables, strict=True):
+        variable.assign(value)
+    if _is_variable(optimizer._learning_rate):  # a callback may have changed it
+        optimizer._learning_rate.assign(saved._learning_rate)
+
+
 def _plain_state(saved: Call) -> Any:
     """Returns the state of the object's own reducer, without what we have added around it."""
     state, setter = saved.state, saved.setter
@@ -234,6 +255,8 @@ def _match_call(saved: Call, live: Any) -> Pair | None:
                                             *pairs.item_parts(saved.state[1:], state[1:])])
     if _is_variable(live):
         return Imported(saved, live, lambda live, copy: live.assign(copy))
+    if _exports_weights(saved, live):
+        return Imported(saved, live, _transfer_weights)
     if saved.function is type(live) and (pair := _match_collection(saved, live)):
         return pair
     if _is_empty_constructor(saved, live):
