@@ -159,7 +159,7 @@ def test_each_cause_of_a_blocked_cell_gets_one_notice(nb):
 def test_a_cell_has_the_verdict_of_its_program(nb):
     (nb.folder / "train.py").write_text(f"import things\nvalue = things.Table('a')\n{LOOP}")
     request = nb.c.execute_async(f"!{PYTHON} train.py")
-    await_status(nb, state="unchecked", code="restoring-fails")
+    await_status(nb, state="failed", code="needed-variable-not-restored")
     (nb.folder / "stop").touch()
     nb.c.collect(request)
 

@@ -25,7 +25,7 @@ from reitos.autosave.execution import key_of
 from reitos.autosave.merge import markers
 from reitos.autosave.merge.history import Cells
 from reitos.autosave.merge.later_changes import LaterChanges
-from reitos.autosave.rebuild import earlier_cells, notebook_way
+from reitos.autosave.rebuild import earlier_cells, notebook_way, ways
 from reitos.autosave.rebuild.attempt import Attempt
 from reitos.autosave.rebuild.earlier_cells import EarlierCells, Past
 from reitos.autosave.running_cell import RunningCell
@@ -35,6 +35,7 @@ from reitos.state.common.names import user_names
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import abridged, counted
 from reitos.state.objects import open_files, substitutes
+from reitos.state.process import library_state
 from reitos.state.restoring import recompute
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording import losses
@@ -121,6 +122,9 @@ class CellRebuild:
         for step in later.history.steps:
             if not isinstance(step, Cells):
                 continue
+            if not self._autosave.gaps and ways.is_allowed(continue_options.RESTORE):  # that way merges them
+                raise NotResumable(message("rebuild-takes-no-changes", what="the notebook"))
+            changed |= {name for name in step.touched() if name.startswith(library_state.STATE)} & saved
             used = {name for cell in step.executed() for name in cell.get("reads", ())}
             touched = {name for name in step.touched() if counted(name)}
             touched = {name for name in touched if name.partition(".")[0] in used | step.assigned()}
