@@ -690,6 +690,8 @@ class Autosaver:
         """Returns whether a savepoint that could not be restored, because of `why`, is being rebuilt."""
         if self._host.is_script or not ways.is_allowed(continue_options.REBUILD) or autosave.inexact:
             return False
+        if read_preemption_ticket(self._request_part("metadata")):  # nobody has asked to run cells again
+            return False
         from reitos.autosave.rebuild import notebook_way
         if losses.code_of(why) not in LOAD_FAILURE_CODES or notebook_way.has_failed(cell):
             return False

@@ -274,7 +274,7 @@ with lock:
 while True:
     time.sleep(0.01)
 """})
-    cli.env.update(REITOS_STATE_AUTOSAVE="0.1")
+    cli.env.update(REITOS_STATE_AUTOSAVE="0.1", REITOS_CONTINUE="restore")  # the lock would be a gap
     errors = cli.home / "err"
     with open(errors, "w") as err, cli.start("run", "a.py", "--resume", stderr=err) as run:
         try:

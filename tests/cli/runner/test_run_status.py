@@ -136,6 +136,7 @@ for epoch in range(3):
 @pytest.mark.parametrize("cause", ["socket", pytest.param("off", marks=pytest.mark.extended)])
 def test_run_that_cannot_save_refuses_to_pause(cli, cause):
     (cli.work / "train.py").write_text(f"import socket\nends = socket.socketpair(){HELD}ends[0].send(b'1')")
+    cli.env["REITOS_CONTINUE"] = "restore"  # the sockets would be gaps
     if cause == "off":
         cli.env["REITOS_STATE_AUTOSAVE"] = "0"
     process = cli.start(*RUN)
