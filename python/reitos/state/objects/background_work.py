@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
 
 SHARED = queue.Queue, threading.Semaphore, threading.Event
-PUTTING = {"put", "put_nowait", "release"}
 VISITS_MAX = 50_000  # objects, from all threads together
 FAILED = "unfinished work of a background thread returns as failed"
 NEW = vars(copyreg)["__newobj__"]
@@ -61,7 +60,6 @@ class Threads:
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
-        self.have_producer = False  # one of them runs code that fills a queue, and would start over
         running = _state.current_frames()
         for thread in threading.enumerate():
             if service_threads.returns_with_owner(thread):
@@ -78,9 +76,7 @@ class Threads:
         elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
                  for module in (*outermost, type(thread).__module__)):
             return
-        for frame, module in zip(frames, modules, strict=True):
-            if module.partition(".")[0] not in sys.stdlib_module_names:
-                self.have_producer |= not PUTTING.isdisjoint(frame.f_code.co_names)
+        for frame in frames:
             self._reachable.add_code(frame.f_code, frame.f_globals, thread.name)
             for value in frame_reader.read_variables(frame).values():
                 self._reachable.add(value, thread.name)
@@ -148,11 +144,6 @@ def executor(save: Handlers, v: Any) -> How:
     return AS_REDUCE, (NEW, (type(v),), attributes)
 
 
-def _has_work(v: Any) -> bool:
-    """Returns whether it is a queue with items, some of which its thread may have taken already."""
-    return (is_a(v, queue.Queue) and v.qsize() > 0) or (type(v) is queue.SimpleQueue and not v.empty())
-
-
 def _report_shared(save: Handlers, v: object) -> None:
     if not findings.are_wanted() or (is_a(v, threading.Event) and vars(v)["_flag"]):
         return
@@ -160,9 +151,9 @@ def _report_shared(save: Handlers, v: object) -> None:
         return
     why = f"{type(v).__name__} that the thread {thread} serves"
     gap = Gap((v,), why, is_certain=save.threads.runs_users_code(thread))
-    gap.is_renewable = is_a(v, threading.Event) or not (_has_work(v) or save.threads.have_producer)
     if is_a(v, threading.Event):  # most only tell their thread to stop
         gap.only_through = ("wait",)
+        gap.is_renewable = True  # the thread of a queue has state, or it would be a service
     findings.report_gap(str(save.variable), gap)
 
 
