@@ -1,7 +1,7 @@
 """Decides whether a running cell's savepoints keep gaps, and holds them back while its set-up runs again.
 
 A savepoint is first encoded for restoring. If that lacks an object, the cell saves again with gaps, and does so
-until the object is gone. Gaps do not help if the object is an iterator, because a fresh one would start over,
+until the object is gone. Gaps do not help if a fresh object would lose known state, as an iterator would,
 or if a needed variable is missing all the same. The obstacle is then reported, and that boundary is not tried
 again with gaps.
 
