@@ -36,6 +36,17 @@ def _():
     return Parallel(2, prefer="threads")(delayed(abs)(-i) for i in range(4))
 
 
+@use("kernels", "process.library_modules:note")
+def _():
+    from pathlib import Path
+
+    import kernels
+    sys.path.append(str(Path(__file__).parents[2] / "lib"))
+    import hub_layers
+    hub_layers.install(Path("layers").absolute())
+    return kernels.get_local_kernel(Path("layers/activation").absolute(), backend="cuda").layers.Gelu.__name__
+
+
 @use("accelerate", "pytorch.launcher_calls:find_part", environment="launchers")
 def _():
     import accelerate
