@@ -225,6 +225,7 @@ def lightning_cases(*strategies):
 
 
 # Lightning has two launchers: one runs the script again, and the other uses multiprocessing.
+@pytest.mark.timeout(900)  # nine processes import Lightning, which takes two minutes of CPU time
 @pytest.mark.parametrize(("script", "strategy"),
                          [*lightning_cases("ddp"), *lightning_cases("ddp_spawn", "ddp_fork")])
 def test_the_processes_of_lightning_continue(job, script, strategy):
