@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from reitos import _state
-from reitos.autosave import call_stack, progress, watcher
+from reitos.autosave import progress, watcher
 from reitos.autosave.call_stack import Level
 from reitos.autosave.witness import observation, places, steps, storage, volatile
 from reitos.autosave.witness.comparison import Comparison, LossWatch
@@ -40,6 +40,7 @@ from reitos.state.common import continue_options, names
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.reflection import own_modules
 from reitos.state.daemon.witness_store import WitnessStore
+from reitos.state.objects.reachable import is_users
 from reitos.state.process import modules
 from reitos.wording.messages import message
 
@@ -273,7 +274,7 @@ class Verifier:
             return
         series = self._witness.series[old.series]
         self._library_texts = [level.definition.text for level in levels
-                               if level.definition and call_stack.is_toolkit(level.frame)]
+                               if level.definition and not is_users(level.frame.f_globals.get("__name__"))]
         with saving_quietly():
             new = Step(old.series, old.passes, places.position_of(levels), 0,
                        observation.read_values(levels, series.probes, old.values),
