@@ -173,10 +173,32 @@ PROGRAMS = {
             assert not os.access("cue-kill", os.F_OK), "downloaded again"
             pathlib.Path("out/data/set.txt").write_text("data")
     """),
+    "consumed inputs": program("""
+        out = "out"
+        for folder in out, "queue", "stage", "batch":
+            os.mkdir(folder)
+        for name in "abcdefgh":
+            pathlib.Path("queue", name).write_text(name)
+        for name in "stage/first", "batch/first", "moved":
+            pathlib.Path(name).touch()
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT + """
+    os.remove("queue/" + min(os.listdir("queue")))
+    if step == 0:
+        subprocess.run(["mv", "moved", "out"], check=True)
+        os.rename("stage", "out/published")
+        os.rename("batch", "out/batch")
+        os.mkdir("batch")
+    """),
+    "more consumed inputs than are named": program("""
+        os.mkdir("queue")
+        for number in range(2100):
+            pathlib.Path(f"queue/{number}").touch()
+    """, "list(map(os.remove, sorted(glob.glob('queue/*'))[:690]))"),
     "forked worker": with_worker("fork", "log"),
     "spawned worker": with_worker("spawn", "None"),
 }
-IN_CI = "refusing", "time stamp"
+IN_CI = "refusing", "time stamp", "consumed inputs"
 KILLED_SET_UPS = "time stamp", "clearing", "commands", "first contents", "mapped data"
 
 

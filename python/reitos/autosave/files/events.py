@@ -96,6 +96,12 @@ def _database_path(name: Any) -> str | None:
     return None if text in ("", ":memory:") else _absolute(text)
 
 
+def text_of_command(command: Any) -> str:
+    """Returns a child's command as one line, whether it was given as a string or as its words."""
+    words = command if isinstance(command, (list, tuple)) else [command]
+    return " ".join(os.fsdecode(word) for word in words if isinstance(word, (str, bytes, os.PathLike)))
+
+
 def _program_changes(command: Any) -> list[Change]:
     """One for the working directory, and one for each argument that may name a place outside it."""
     words = command if isinstance(command, (list, tuple)) else [command or ""]

@@ -90,9 +90,7 @@ class FirstStates:
 
     def before_program(self, command: Any) -> None:
         """Notes the folders that a child process is told to make. It may create other paths unnoticed."""
-        words = command if isinstance(command, (list, tuple)) else [command]
-        text = " ".join(os.fsdecode(word) for word in words if isinstance(word, (str, bytes, os.PathLike)))
-        for word in " ".join(MKDIR.findall(text)).split():
+        for word in " ".join(MKDIR.findall(events.text_of_command(command))).split():
             path = os.path.realpath(word.strip("'\""))
             while not word.startswith("-") and not os.path.lexists(path):
                 self._note(path, Change(events.NAME, path), None)

@@ -23,6 +23,7 @@ autosave_files = files(
   'plan.py',
   'reach.py',
   'records.py',
+  'removed_paths.py',
   'reopening.py',
   'rewind.py',
   'skipping.py',

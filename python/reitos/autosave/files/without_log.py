@@ -16,6 +16,7 @@ NO_LOG = "changed, and this host has no record of how"
 class _Continued(TypedDict, total=False):
     later: dict[str, Any]  # see Gaps.capture(); only a run that has been continued has it
     first: dict[str, Any]  # see first_states.py; older savepoints lack it
+    removed: list[str]  # see removed_paths.py; likewise
 
 
 class Written(_Continued):

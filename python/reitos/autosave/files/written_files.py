@@ -39,6 +39,7 @@ from reitos.autosave.files import (
     library_rows,
     named_files,
     other_writers,
+    removed_paths,
     reopening,
     skipping,
     spare_logs,
@@ -119,6 +120,7 @@ class WrittenFiles:
         self._inexact: list[UndoLog] = []  # those of them that belong to inexact savepoints
         self._recent: dict[str, str] = {}  # path -> `_folder` of the cell that wrote it
         self._first = first_states.FirstStates()
+        self._removed = removed_paths.RemovedPaths()
         self._just_changed: set[str] = set()  # an event precedes the call, so they may not be open yet
         self._in_native_call: list[str] = []  # likewise, and a temporary file may replace them at the end
         self._recorded: set[Change] = set()  # opens since the last heartbeat, which all logs have
@@ -240,6 +242,7 @@ class WrittenFiles:
                 self._folder = os.path.dirname(log)
         with self._exclusive():
             self._first = first_states.FirstStates()
+            self._removed = removed_paths.RemovedPaths()
             self._space.begin(self._folder)
             if os.path.exists(self._folder):
                 self._logs = self._load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
@@ -354,10 +357,12 @@ class WrittenFiles:
                 for change in events.changes_of(event, args):
                     if not events.is_private_to_library(event, args, caller):
                         self._first.before(change, caller)
+                        self._removed.before(change)
                     if is_logged:
                         self._on_change(change, event, args, caller, effect)
                 if (index := events.PROGRAM_EVENTS.get(event)) is not None:
                     self._first.before_program(args[index])
+                    self._removed.before_program(args[index])
                 if may_write:
                     self._check_space()
                     self._set_heartbeat()
@@ -579,10 +584,12 @@ class WrittenFiles:
             paths = {os.path.realpath(path) for path, folder in self._recent.items()
                      if folder == self._folder and is_followed(path) and os.path.isfile(path)}
             first = self._first.capture()
+            removed = self._removed.capture()
         now = time.time_ns()
         written: Written = {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
                             "signatures": {path: without_log.signature(path) for path in paths}}
         written["first"] = first
+        written["removed"] = removed
         if self._later.gaps:
             written["later"] = self._later.gaps.capture()
         return written
@@ -682,6 +689,7 @@ class WrittenFiles:
             changes = log.changes if log else without_log.changes_since(written, writers)
             self._first = first_states.FirstStates(
                 first_states.read_saved(written.get("first"), log.changes if log else Changes()))
+            self._removed = removed_paths.RemovedPaths(removed_paths.read_saved(written.get("removed", ())))
             if is_as_saved and self.ranks:  # another rank may have saved a shared file a moment later
                 changes = Changes()
             self._later.gaps = Gaps(written.get("later"))

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from reitos.autosave import NotResumable
 from reitos.autosave.checks import evidence
 from reitos.autosave.checks.outputs import is_result
-from reitos.autosave.files import events, file_clock, first_states, import_writers
+from reitos.autosave.files import events, file_clock, first_states, import_writers, removed_paths
 from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State
 from reitos.autosave.files.nodes import FILE
 from reitos.autosave.files.plan import kept_link
@@ -28,7 +28,7 @@ from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.rebuild import fresh_names, open_logs
 from reitos.autosave.rebuild.diversion import Diversion
-from reitos.autosave.rebuild.first_view import RunOutputs, read_journal
+from reitos.autosave.rebuild.first_view import RunOutputs, read_journal, with_parents
 from reitos.autosave.rebuild.fresh_names import EVENTS_MARK
 from reitos.autosave.setup.overlay import COPY_BYTES_MAX
 from reitos.state.common.restored import abridged
@@ -60,6 +60,7 @@ class FirstStart:
         self._folder = ""  # the scratch folder of all ranks
         self._outputs = RunOutputs({}, [], [])
         self._diversion: Diversion | None = None
+        self._removed = removed_paths.read_saved(written.get("removed", ()))
         self._has_arrived = False
         self.notices: list[str] = []  # complete once the files have returned
 
@@ -189,9 +190,23 @@ class FirstStart:
         pairs = [pair for pair in fresh_names.substitutions(replaced) if any(pair[0] in name for name in names)]
         posts = self._gather("first start left", [json.dumps(pair) for pair in pairs])
         all_pairs = fresh_names.substitutions(dict(map(json.loads, posts)))
-        view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(read_journal(self._folder))
+        created = [path for path in read_journal(self._folder) if not self._was_removed(path)]
+        view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(created)
         if broken := open_logs.settle_writers(view, self._diversion.descriptors.native):
             raise NotResumable(message("set-up-writer-not-continued", files=_list(broken)))
+
+    def _was_removed(self, path: str) -> bool:
+        return not self._removed.isdisjoint(with_parents(path))
+
+    def _select_removed(self, created: list[str], in_use: set[str]) -> list[str]:
+        """Returns the paths that the set-up has made again, although the run had removed them."""
+        selected = list(filter(self._was_removed, created))
+        if self._log is None:  # on another machine, a path may be missing for other reasons
+            return selected
+        unsure = {*created, *self._outputs.logged}
+        emptied = {entry.rstrip("/") for entry in self._removed if entry.endswith("/")} - unsure
+        unnamed = {path for path in created if os.path.dirname(path) in emptied} - in_use
+        return selected + [path for path in created if not unnamed.isdisjoint(with_parents(path))]
 
     def _on_binding(self, reopened: list[Reopened]) -> None:
         """Connects what is open, and removes what the set-up has made in vain. Raises OSError."""
@@ -207,7 +222,8 @@ class FirstStart:
         open_logs.move_to_ends(view)
         in_use.update(self._gather("first start connected", sorted(in_use.intersection(created))))
         repeated = [path for path in created if EVENTS_MARK in path and path not in in_use]
-        if remaining := fresh_names.remove({*view.moves, *repeated}, view.moves):
+        consumed = self._select_removed(created, in_use)
+        if remaining := fresh_names.remove({*view.moves, *repeated, *consumed}, view.moves):
             self.notices.append(message("set-up-folder-remains", paths=_list(remaining)))
         self._gather("first start removed", [])
         diversion.remove_own_folder()
