@@ -18,6 +18,7 @@ from websocket import WebSocketTimeoutException
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
+from drivers import RESTORE, WAYS  # noqa: E402
 from generated.edit_runner import run_revisions  # noqa: E402
 from generated.runner import Runner  # noqa: E402
 from generated.search import examples, search  # noqa: E402
@@ -94,6 +95,7 @@ def main():
     parser.add_argument("--count", type=int, default=100, help="0 only prints the totals")
     parser.add_argument("--events", nargs="+", choices=EVENTS, default=CHEAP_EVENTS)
     parser.add_argument("--features", nargs="*", choices=FEATURES, default=FEATURES)
+    parser.add_argument("--way", choices=WAYS, default=RESTORE, help="in which long cells continue")
     parser.add_argument("--repeat", action="store_true", help="edit notebooks and inputs for `reitos repeat`")
     parser.add_argument("--shrink", action="store_true", help="stop at the first failure, and minimize it")
     args = parser.parse_args()
@@ -104,7 +106,7 @@ def main():
             if args.repeat:
                 run_campaign(run_revisions, edited_notebooks(args.features), log, args)
             elif len(log.records) < args.count:
-                with Runner(args.events) as runner:
+                with Runner(args.events, args.way) as runner:
                     run_campaign(runner.run, sessions(args.features, args.events), log, args)
         finally:
             print(log.summary())

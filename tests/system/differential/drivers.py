@@ -23,6 +23,13 @@ TIMEOUT_S = scaled(300)
 HASH_SEED = "1"
 EMPTY_NOTEBOOK = json.dumps({"cells": [], "metadata": {}, "nbformat": 4, "nbformat_minor": 5})
 ALARMS = "witness-differs", "witness-damage", "witness-raised"  # the notices of the result `differs`
+RESTORE, REBUILD = WAYS = "restore", "rebuild"
+SET_UP_STARTS, LOOP_RESUMES = "Running the set-up again", "Continuing "  # the first words of two notices
+
+
+def environment_for(way):
+    """Returns the variables that make a kernel take this way. One that is left alone restores if it can."""
+    return {"REITOS_CONTINUE": REBUILD} if way == REBUILD else {}
 
 
 @dataclass
@@ -33,6 +40,30 @@ class Output:
     stderr: str = ""
     displays: tuple = ()  # the MIME bundle of each result and display
     error: str = ""  # "Type: message"
+    way: str = ""  # in which the cell has continued, if it has
+    set_up: str | None = None  # what a set-up that ran again has printed; the streams start after it
+
+    @classmethod
+    def of_script(cls, stdout, stderr, error):
+        """Returns the output of `reitos run`. Its streams include those of a set-up, and the notices."""
+        announced = cls()
+        for line in stderr.splitlines():
+            announced.follow(line.removeprefix("reitos: "))
+        return cls(stdout, stderr, error=error, way=announced.way)
+
+    def follow(self, notice):
+        """Takes note of the notices with which a cell continues."""
+        if notice.startswith(SET_UP_STARTS):
+            self.set_up = ""
+        elif notice.startswith(LOOP_RESUMES) and self.set_up is None:
+            self.way = RESTORE
+        elif notice.startswith(LOOP_RESUMES):
+            self.way, self.set_up = REBUILD, self.stdout
+            self.stdout = self.stderr = ""
+
+    def require_way(self, way):
+        """Call it for a cell that has continued. Unless it is forced, REITOS may choose either way."""
+        assert self.way == way or (self.way and way == RESTORE), f"the cell did not {way}: {self}"
 
     def text(self):
         shown = "".join(bundle.get("text/plain", "") + "\n" for bundle in self.displays)
@@ -77,6 +108,7 @@ class Kernel:
             kind, content = message["header"]["msg_type"], message["content"]
             if kind == "display_data" and (marker := content["metadata"].get("reitos")):
                 self._add_notice(notice_in_full(content), marker)
+                output.follow(notice_in_full(content))
             elif message["parent_header"].get("msg_id") != request:
                 continue
             elif kind == "stream":

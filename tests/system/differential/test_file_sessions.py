@@ -4,7 +4,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
-from drivers import Output
+from drivers import REBUILD, Output
 from file_sessions import folders, histories, imports
 from file_sessions.runner import FULL, PARTIAL, Outcome, Run, Runner, judge
 from file_sessions.sessions import ITERATIONS, NAMES, generate
@@ -22,12 +22,26 @@ def runner():
         yield started
 
 
+@pytest.fixture(scope="module")
+def rebuilder():
+    with Runner(REBUILD) as started:
+        yield started
+
+
 @pytest.mark.parametrize("first", quick_and_extended(BATCHES, [0]))
 def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
     for seed in range(first, first + BATCH):
         session = generate(seed)
         result = runner.run(session)
         assert result.outcome is not Outcome.FAILED, f"seed {seed}:\n{session}\n{result.detail}"
+
+
+@pytest.mark.parametrize("seed", quick_and_extended(range(20), [1, 2]))
+@pytest.mark.parametrize("is_script", [False, True], ids=["cells", "script"])
+def test_folder_of_a_rebuilt_run_equals_plain_python_or_a_notice_says_why(rebuilder, seed, is_script):
+    session = generate(seed)
+    result = rebuilder.run(session, is_script)
+    assert result.outcome is not Outcome.FAILED, f"{session}\n{result.detail}"
 
 
 @pytest.mark.parametrize("seed", quick_and_extended(range(30), range(3)))

@@ -3,12 +3,13 @@
 import json
 
 import pytest
-from drivers import PlainKernel
+from drivers import REBUILD, PlainKernel
 from generated.edit_runner import run_revisions
 from generated.runner import ENVIRONMENT, LIBRARY, Runner
 from generated.search import examples, search
 from generated.steps import OBSERVE, Cell, Kill, plan_of
 from generated.strategies import CHEAP_EVENTS, complete, edited_notebooks, sessions
+from variations import quick_and_extended
 from verdicts import Verdict
 
 
@@ -22,6 +23,13 @@ def runner():
 def test_no_silent_difference(runner, event):
     trials = search(runner.run, sessions(events=[event]), seed=event, count=8)
     assert sum(trial.verdict is Verdict.EQUAL for trial in trials) > len(trials) / 2
+
+
+@pytest.mark.parametrize("event", quick_and_extended(["continue", "timer"], ["continue"]))
+def test_no_silent_difference_after_rebuilding(event):
+    with Runner([event], REBUILD) as runner:
+        trials = search(runner.run, sessions(events=[event]), seed=REBUILD, count=4)
+    assert sum(trial.verdict is Verdict.EQUAL and trial.events[REBUILD] > 0 for trial in trials) > 2
 
 
 @pytest.mark.extended

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from drivers import REBUILD
 from repairs import families, faults, habit_runner, habit_sessions, habits, programs, sessions
 from repairs.outcomes import Failure, Outcome, printed
 from repairs.runner import run_plain
@@ -42,6 +43,12 @@ def check_seeds(users, seeds):
 @pytest.mark.parametrize("family", QUICK)
 def test_a_changed_run_equals_plain_python_or_stops(users, family):
     check_seeds(users, dict.fromkeys(QUICK[family], family))
+
+
+@pytest.mark.parametrize("seeds", quick_and_extended([range(2), range(2, 30)], [range(2)]), ids=str)
+def test_an_unedited_run_is_rebuilt_like_plain_python(seeds):
+    with Users(REBUILD) as users:
+        check_seeds(users, {seed: families.family_of(seed, REBUILD) for seed in seeds})
 
 
 @pytest.mark.extended

@@ -5,12 +5,15 @@ import enum
 import itertools
 import json
 import shutil
+import signal
 import subprocess
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from drivers import PYTHON, TIMEOUT_S, ReitosKernel, ReitosServer
+import run_status
+from cli import Cli
+from drivers import ALARMS, PYTHON, RESTORE, TIMEOUT_S, Output, ReitosKernel, ReitosServer, environment_for
 from generated.runner import IPYTHON_CONFIG, LIBRARY
 
 from file_sessions import folders
@@ -18,6 +21,7 @@ from file_sessions.sessions import ITERATIONS, Crash
 
 HERE = Path(__file__).parent
 FULL, PARTIAL = "Files returned to the savepoint", "Files NOT returned to the savepoint"
+KILLED, SCRIPT = "KernelDied", "work.py"
 PRELOAD = "quick_kernel,csv,glob,gzip,logging.handlers,sqlite3,subprocess,tempfile"
 
 
@@ -72,9 +76,10 @@ def judge(session, expected, run):
 class Runner(contextlib.ExitStack):
     """Owns a daemon. Sessions run one at a time, each with a new folder, notebook and process on both sides."""
 
-    def __init__(self):
+    def __init__(self, way=RESTORE):
         super().__init__()
-        server = ReitosServer(env={"REITOS_STATE_AUTOSAVE": "1000000"}, spares=0, preload=PRELOAD)
+        self._way, self._settings = way, {"REITOS_STATE_AUTOSAVE": "1000000", **environment_for(way)}
+        server = ReitosServer(env=self._settings, spares=0, preload=PRELOAD)
         self._plan, self._numbers = Path(server.home, "cues.json"), itertools.count()
         server.env["FILE_CUES"] = str(self._plan)
         for module in HERE / "file_cues.py", LIBRARY / "quick_kernel.py":
@@ -84,8 +89,9 @@ class Runner(contextlib.ExitStack):
         (profile / "ipython_config.json").write_text(json.dumps(IPYTHON_CONFIG))
         self.server = self.enter_context(server)
 
-    def run(self, session):
-        return judge(session, self.run_plain(session), self.run_killed(session))
+    def run(self, session, is_script=False):
+        run_killed = self._run_script if is_script else self._run_cells
+        return judge(session, self.run_plain(session), run_killed(session))
 
     def run_plain(self, session):
         with tempfile.TemporaryDirectory(dir=self.server.home) as folder:
@@ -100,23 +106,55 @@ class Runner(contextlib.ExitStack):
     def set_cues(self, **cues):
         self._plan.write_text(json.dumps(cues))
 
-    def run_killed(self, session):
+    def _run_attempts(self, session, attempt):
+        """Returns the Run, without its folder. attempt(is_killed) returns an output and the notices."""
+        run, is_killed = Run([]), False
+        for crash in *session.crashes, Crash((), ()):
+            self.set_cues(**vars(crash))
+            run.output, notices = attempt(is_killed)
+            if is_killed:
+                run.reports.append("\n".join([*notices, run.output.text()]))
+                assert run.output.way, f"it did not continue: {run.reports[-1]}"
+                run.output.require_way(self._way)
+            if not run.output.error.startswith(KILLED):
+                break
+            assert crash.kill, f"the process crashed: {run.output.error}"
+            run.saved, is_killed = max([run.saved, *crash.saves]), True
+        assert run.reports and (run.output.error or not crash.kill), f"no kill: {run.output.text()}"
+        return run
+
+    def _run_cells(self, session):
+        def attempt(is_killed):
+            kernel.notices.clear()
+            output = kernel.continue_cell() if is_killed else kernel.run(session.cell)
+            return output, [notice.text for notice in kernel.notices]
+
         with self.new_kernel() as kernel:
             output = kernel.run(session.setup)
             assert not output.error, output.text()
-            run, is_killed = Run([]), False
-            for crash in *session.crashes, Crash((), ()):
-                self.set_cues(**vars(crash))
-                kernel.notices.clear()
-                run.output = kernel.continue_cell() if is_killed else kernel.run(session.cell)
-                if is_killed:
-                    run.reports.append("\n".join([*(each.text for each in kernel.notices), run.output.text()]))
-                if not run.output.error.startswith("KernelDied"):
-                    break
-                assert crash.kill, f"the kernel crashed: {run.output.error}"
-                run.saved, is_killed = max([run.saved, *crash.saves]), True
-            assert run.reports and (run.output.error or not crash.kill), f"no kill: {run.output.text()}"
+            run = self._run_attempts(session, attempt)
             run.folder = folders.describe(kernel.folder)
             run.alarms = tuple(kernel.alarms())
         shutil.rmtree(kernel.folder)
+        return run
+
+    def _run_script(self, session):
+        """The first cell is part of the script's set-up, so the inputs are among the run's own files."""
+        def attempt(_):
+            process = cli.start("run", SCRIPT, "--resume")
+            stdout, stderr = process.communicate(timeout=TIMEOUT_S)
+            failure = f"exit code {process.returncode}"
+            error = {0: "", -signal.SIGKILL: KILLED}.get(process.returncode, failure)
+            alarms.extend(result["code"] for status in run_status.read_all(cli.data)
+                          if (result := status["verification"]) and result["code"] in ALARMS)
+            return Output.of_script(stdout, stderr, error), []
+
+        alarms = []
+        with contextlib.closing(Cli()) as cli:
+            cli.env.update(self._settings, FILE_CUES=str(self._plan), PYTHONPATH=str(self.server.libraries))
+            (cli.work / SCRIPT).write_text(session.setup + session.cell)
+            run = self._run_attempts(session, attempt)
+            (cli.work / SCRIPT).unlink()
+            run.folder = folders.describe(cli.work)
+            run.alarms = tuple(alarms)
         return run

@@ -12,7 +12,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from drivers import HASH_SEED, PYTHON, Notice, ReitosKernel, ReitosServer
+from drivers import HASH_SEED, PYTHON, RESTORE, Notice, ReitosKernel, ReitosServer, environment_for
 from generated.steps import plan_of
 from verdicts import Difference, Verdict, compare, judge, silent
 
@@ -29,7 +29,8 @@ class SessionEnded(Exception):
 class Trial:
     """One session in one kernel. `detail` explains the verdict, and `events` counts the steps that ran."""
 
-    def __init__(self, kernel, expected):
+    def __init__(self, kernel, expected, way):
+        self.way = way
         self.kernel, self.next_expected = kernel, iter(expected).__next__
         self.verdict, self.detail, self.events = Verdict.EQUAL, "", collections.Counter()
 
@@ -84,11 +85,13 @@ class Trial:
 class Runner(contextlib.ExitStack):
     """Owns a daemon and an oracle. Every session gets a new folder, notebook and process on both sides."""
 
-    def __init__(self, events=()):
+    def __init__(self, events=(), way=RESTORE):
         super().__init__()
         self._sleep, self._numbers = "sleep" in events, itertools.count()
+        self._way = way
         interval = "0.2" if "timer" in events else "1000000"
-        server = ReitosServer(env={**ENVIRONMENT, "REITOS_STATE_AUTOSAVE": interval}, spares=0,
+        settings = {**ENVIRONMENT, **environment_for(way), "REITOS_STATE_AUTOSAVE": interval}
+        server = ReitosServer(env=settings, spares=0,
                               preload="numpy,observer,mock_library,quick_kernel", sleep_after=int(self._sleep))
         shutil.copytree(LIBRARY, server.libraries, dirs_exist_ok=True)
         profile = Path(server.env["IPYTHONDIR"], "profile_default")
@@ -109,7 +112,7 @@ class Runner(contextlib.ExitStack):
         """Returns the finished Trial."""
         expected = self.run_plain(plan_of(steps))
         with ReitosKernel(self.server, f"session{next(self._numbers)}") as kernel:
-            trial = Trial(kernel, expected)
+            trial = Trial(kernel, expected, self._way)
             if self._sleep:
                 trial.run_magic("keep")
             with contextlib.suppress(SessionEnded):

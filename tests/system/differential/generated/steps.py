@@ -30,6 +30,8 @@ def continue_cell(trial, before):
         if before and not re.search("[Rr]estored the .*variables", output.text()):
             trial.check_state(before, files=False)
         trial.end(Verdict.REFUSED, output.text())
+    output.require_way(trial.way)
+    trial.events[output.way] += 1
     return output
 
 

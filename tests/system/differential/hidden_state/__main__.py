@@ -13,6 +13,8 @@ from websocket import WebSocketTimeoutException
 TESTS = Path(__file__).resolve().parents[3]
 sys.path[:1] = [str(TESTS / "lib"), str(TESTS / "system/differential")]
 
+from drivers import RESTORE, WAYS  # noqa: E402
+
 from hidden_state import programs  # noqa: E402
 from hidden_state.oracle import Outcome  # noqa: E402
 from hidden_state.runner import Result, Runner  # noqa: E402
@@ -27,7 +29,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", type=seeds_of, nargs="+", help="a seed, or FIRST-LAST")
     parser.add_argument("-v", "--verbose", action="store_true", help="also print the programs that pass")
-    parser.add_argument("--way", choices=("restore", "rebuild"), default="restore")
+    parser.add_argument("--way", choices=WAYS, default=RESTORE)
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that the daemon is stopped
     counts, failed = collections.Counter(), []

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import run_status
 from cli import Cli
-from drivers import PYTHON, TIMEOUT_S, ReitosKernel, ReitosServer
+from drivers import PYTHON, REBUILD, RESTORE, TIMEOUT_S, Output, ReitosKernel, ReitosServer
 from generated.runner import LIBRARY as SESSION_LIBRARY
 from long_cells import install_cues
 
@@ -95,13 +95,13 @@ class Runner(contextlib.ExitStack):
             with self._traced() as second:
                 _, notices = cli.start(*RUN).communicate(timeout=TIMEOUT_S)
             results = [status["verification"] for status in run_status.read_all(cli.data)]
-        assert ("Running the set-up again" in notices) == (way == "rebuild"), notices
+        assert Output.of_script("", notices, "").way == way, notices
         return Attempts(first, second, [result["code"] for result in results if result]), notices
 
-    def run(self, program, way="restore"):
+    def run(self, program, way=RESTORE):
         """A program that is rebuilt always runs as a script."""
         plain = self.run_plain(program)
-        if program.is_script or way == "rebuild":
+        if program.is_script or way == REBUILD:
             attempts, notices = self._run_script(program, way)
         else:
             attempts, notices = self._run_cells(program)

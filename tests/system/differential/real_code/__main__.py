@@ -12,7 +12,7 @@ from pathlib import Path
 TESTS = Path(__file__).resolve().parents[3]
 sys.path[:1] = [str(TESTS / "lib"), str(TESTS / "system/differential")]
 
-from drivers import ReitosServer  # noqa: E402
+from drivers import REBUILD, RESTORE, WAYS, ReitosServer  # noqa: E402
 from verdicts import Verdict  # noqa: E402
 
 from real_code import notebook_runs, sample_runs  # noqa: E402
@@ -81,7 +81,7 @@ def compare_listed(args, notebook, plain):
     """Prints a row, and returns the outcome."""
     started, place = time.monotonic(), None if args.undisturbed else notebook.place_of_kill(args.seed)
     try:
-        result = sample_runs.compare_notebook(args.python, notebook, plain, place)
+        result = sample_runs.compare_notebook(args.python, notebook, plain, place, args.way)
     except sample_runs.NotContinued as error:
         outcome, reason = error.args
         details, figures = f"== {outcome}: {notebook.name}\n{reason}", [""] * 3
@@ -101,6 +101,10 @@ def compare_sample(args):
     notebooks = [each for each in read_sample(args.file) if re.search(args.only, each.name)]
     if not notebooks:
         sys.exit(f"No notebook's name matches {args.only}.")
+    if args.way == REBUILD:  # the others are killed between cells
+        notebooks = [each for each in notebooks if each.train]
+    if not notebooks:
+        sys.exit("Only a notebook with the key `train` can be rebuilt.")
     runs = [(each, sample_runs.plain_runs(args.python, each, args.cache)) for each in notebooks]
     if args.plain:
         for notebook, plain in runs:
@@ -147,6 +151,7 @@ def main():
     sample.add_argument("--only", default="", help="a regular expression for the notebooks' names")
     sample.add_argument("--plain", action="store_true", help="only show the cells that fail on ipykernel")
     sample.add_argument("--undisturbed", action="store_true", help="do not kill the kernel")
+    sample.add_argument("--way", choices=WAYS, default=RESTORE, help="in which a training continues")
     sample.set_defaults(run=compare_sample)
     docstrings = modes.add_parser("docstrings", parents=[common])
     docstrings.add_argument("libraries", nargs="*", help=f"any module; by default {', '.join(LIBRARIES)}")

@@ -10,7 +10,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 
-from drivers import TIMEOUT_S, Output, PlainKernel, ReitosKernel, ReitosServer
+from drivers import RESTORE, TIMEOUT_S, Output, PlainKernel, ReitosKernel, ReitosServer, environment_for
 from waiting import wait_until
 
 from real_code.model_service import ModelService
@@ -58,17 +58,15 @@ def kill_inside(kernel, cell):
 def continue_cell(kernel):
     """Returns (CONTINUED or INEXACT, the output)."""
     for result, options in (CONTINUED, ()), (INEXACT, ("--inexact",)):
-        earlier = len(kernel.notices)
         output = kernel.continue_cell(*options)
-        has_started = any(notice.text.startswith("Continuing ") for notice in kernel.notices[earlier:])
-        if has_started and not output.error.startswith("UsageError"):  # other errors are the cell's own
+        if output.way and not output.error.startswith("UsageError"):  # other errors are the cell's own
             return result, output
         if "--inexact" not in output.text():
             break
     raise NotContinued(REFUSED, output.text())
 
 
-def execute(kernel, notebook, service, place=None):
+def execute(kernel, notebook, service, place=None, way=RESTORE):
     """Returns the run, and how its training was continued."""
     notebook.copy_files(kernel.folder)
     recorder, training = Recorder(kernel), ""
@@ -77,6 +75,7 @@ def execute(kernel, notebook, service, place=None):
         if number == place == long_cell:
             kill_inside(kernel, cell)
             training, output = continue_cell(kernel)
+            output.require_way(way)
         else:
             recorder.disturb("kill" if number == place else None)
             output = kernel.run(cell)
@@ -91,13 +90,13 @@ def run_plain(python, notebook):
         return execute(kernel, notebook, service)[0]
 
 
-def run_reitos(python, notebook, place):
+def run_reitos(python, notebook, place, way):
     options = {"autosave_interval": notebook.interval} if notebook.interval else {}
     with contextlib.ExitStack() as stack:
         service = stack.enter_context(ModelService())
-        server = stack.enter_context(ReitosServer(python, {**notebook.environment(), **service.environment()},
-                                                  **options))
-        return execute(stack.enter_context(ReitosKernel(server, "notebook")), notebook, service, place)
+        env = {**notebook.environment(), **service.environment(), **environment_for(way)}
+        server = stack.enter_context(ReitosServer(python, env, **options))
+        return execute(stack.enter_context(ReitosKernel(server, "notebook")), notebook, service, place, way)
 
 
 def plain_runs(python, notebook, cache):
@@ -106,8 +105,8 @@ def plain_runs(python, notebook, cache):
     return PlainRuns(lambda: run_plain(python, notebook), cache, python, key)
 
 
-def compare_notebook(python, notebook, plain, place):
+def compare_notebook(python, notebook, plain, place, way=RESTORE):
     """`place`: the cell of the kill, or None. Raises NotContinued."""
-    run, training = run_reitos(python, notebook, place)
+    run, training = run_reitos(python, notebook, place, way)
     noise = [re.compile(pattern) for pattern in notebook.varies]
     return SampleResult(run, compare_run(plain, run, notebook.cells, noise), training)

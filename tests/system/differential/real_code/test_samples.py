@@ -4,7 +4,7 @@ import json
 import subprocess
 
 import pytest
-from drivers import PYTHON
+from drivers import PYTHON, RESTORE, WAYS
 
 from real_code import sample_runs
 from real_code.notebook_runs import write_notebook
@@ -43,9 +43,9 @@ def listed(folder, cells, **settings):
     return read_sample(folder / "sample.toml")[0]
 
 
-def compare(notebook, cache=None):
-    plain = sample_runs.plain_runs(PYTHON, notebook, cache)
-    return sample_runs.compare_notebook(PYTHON, notebook, plain, notebook.place_of_kill(0))
+def compare(notebook, way=RESTORE):
+    plain = sample_runs.plain_runs(PYTHON, notebook, None)
+    return sample_runs.compare_notebook(PYTHON, notebook, plain, notebook.place_of_kill(0), way)
 
 
 def test_a_chat_that_is_killed_between_cells(tmp_path):
@@ -61,9 +61,10 @@ def test_a_chat_that_is_killed_between_cells(tmp_path):
     assert result.run.variables[REQUESTS].count("/v1/chat/completions") == 2
 
 
-def test_training_is_killed_after_a_timed_savepoint(tmp_path):
+@pytest.mark.parametrize("way", WAYS)
+def test_training_is_killed_after_a_timed_savepoint(tmp_path, way):
     cells = ["import os, time; pid = os.getpid(); total = 0", TRAINING, "total"]
-    result = compare(listed(tmp_path, cells, replace=[["STEPS", "5"]], train="for step", interval=1))
+    result = compare(listed(tmp_path, cells, replace=[["STEPS", "5"]], train="for step", interval=1), way)
     assert (result.training, result.comparison.outcome, result.run.outputs[2]) == ("continued", COMPLETE, "10")
 
 

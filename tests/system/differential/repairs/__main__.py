@@ -12,6 +12,8 @@ from websocket import WebSocketTimeoutException
 TESTS = Path(__file__).resolve().parents[3]
 sys.path[:1] = [str(TESTS / "lib"), str(TESTS / "system/differential")]
 
+from drivers import REBUILD, RESTORE, WAYS  # noqa: E402
+
 from repairs import families  # noqa: E402
 from repairs.outcomes import Outcome, Result  # noqa: E402
 from repairs.tally import Tally  # noqa: E402
@@ -27,13 +29,16 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", type=seeds_of, nargs="+", help="a seed, or FIRST-LAST")
     parser.add_argument("--only", choices=families.FAMILIES, help="by default, the seed chooses the family")
+    parser.add_argument("--way", choices=WAYS, default=RESTORE, help="only unedited sessions are rebuilt")
     parser.add_argument("-v", "--verbose", action="store_true", help="also print the sessions that pass")
     args = parser.parse_args()
+    if args.way == REBUILD and args.only not in (None, *families.UNEDITED):
+        parser.error(f"a rebuilt run takes no changes, so --only must be {' or '.join(families.UNEDITED)}")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that the daemon is stopped
     tally, failed = Tally(), []
-    with Users() as users:
+    with Users(args.way) as users:
         for seed in (seed for seeds in args.seeds for seed in seeds):
-            family = args.only or families.family_of(seed)
+            family = args.only or families.family_of(seed, args.way)
             session = families.FAMILIES[family](seed)
             try:
                 result = families.run(users, session)

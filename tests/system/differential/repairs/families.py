@@ -2,6 +2,8 @@
 
 import functools
 
+from drivers import REBUILD, RESTORE
+
 from repairs import habit_runner, habit_sessions, runner, sessions
 from repairs.outcomes import Failure, Outcome, Result
 
@@ -9,14 +11,18 @@ FAMILIES = {
     "cell-settings": habit_sessions.generate,
     "script-settings": functools.partial(habit_sessions.generate, is_script=True),
     "script-back": habit_sessions.generate_going_back,
+    "cell-unedited": functools.partial(habit_sessions.generate, is_edited=False),
+    "script-unedited": functools.partial(habit_sessions.generate, is_script=True, is_edited=False),
     "cell-code": sessions.generate,
     "script-code": sessions.generate_script,
 }
 MIX = ["cell-settings"] * 5 + ["script-settings"] * 2 + ["cell-code"] * 2 + ["script-code"]
+UNEDITED = "cell-unedited", "script-unedited"  # a rebuilt run takes no changes
 
 
-def family_of(seed):
-    return MIX[seed % len(MIX)]
+def family_of(seed, way=RESTORE):
+    mix = UNEDITED if way == REBUILD else MIX
+    return mix[seed % len(mix)]
 
 
 def judge(session, outcomes):

@@ -106,14 +106,14 @@ def choose_options(random, edit):
     return draw(random, {ASK_FIRST: 4, ("",): 1, ("--apply",): 6 if edit.after.is_script else 1})
 
 
-def generate(seed, is_script=False):
+def generate(seed, is_script=False, is_edited=True):
     random = Random(f"{seed} {is_script}")
     first = before = experiments.generate(random, is_script)
     saved = random.randint(1, 7)
     rounds = []
     for _ in range(random.choice((1, 1, 1, 2))):
         habit, edit = habits.choose(before, random)
-        if rounds and (rounds[0].edit.new_cell or random.random() < 0.25):
+        if not is_edited or (rounds and (rounds[0].edit.new_cell or random.random() < 0.25)):
             habit, edit = "no edit", habits.no_edit(before, random)  # an accepted change must last
         reach = "the edited cell" if edit.repeated else draw(random, REACHES)
         order = draw(random, ORDERS if is_script else NOTEBOOK_ORDERS)

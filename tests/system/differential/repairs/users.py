@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from cli import Cli
-from drivers import TIMEOUT_S, Output, ReitosKernel, ReitosServer
+from drivers import REBUILD, RESTORE, TIMEOUT_S, Output, ReitosKernel, ReitosServer, environment_for
 from generated.runner import IPYTHON_CONFIG, LIBRARY
 from long_cells import install_cues
 
@@ -57,6 +57,7 @@ class User:
     def __init__(self, folder, cue_link):
         self.folder = folder
         self.log = []
+        self.must_rebuild = False
         self._cue_link = cue_link
         self._runs = itertools.count()
 
@@ -77,6 +78,8 @@ class User:
         self._cue_link.symlink_to(json.dumps({"run": number, **asdict(cues)}))
         self.log.append("> start" if option is None else f"> continue {option}")
         output = self._send(option)
+        if self.must_rebuild and option is not None and output.way != REBUILD:
+            raise Failure(f"the run was not rebuilt: {output.error}")
         output.stdout = re.split(rf"in run (?!{number}\n)\d+\n", output.stdout)[-1]
         return output
 
@@ -170,19 +173,21 @@ class ScriptUser(User):
         self.log.append(re.sub(r"(?m)^Traceback .*\n(  .*\n)*(?=MemoryError)", "", stderr).rstrip())
         errors = re.findall(r"(?m)^\w+Error\b.*", stderr) or [f"exit code {process.returncode}"]
         error = {0: "", STOP_CODE: STOPPED}.get(process.returncode, errors[-1])
-        return Output(stdout, stderr, error=KILLED if process.returncode < 0 else error)
+        return Output.of_script(stdout, stderr, KILLED if process.returncode < 0 else error)
 
 
 class Users(contextlib.ExitStack):
     """Owns a server for all notebooks, and a data folder for all scripts. One user works at a time."""
 
-    def __init__(self):
+    def __init__(self, way=RESTORE):
         super().__init__()
+        self._way = way
+        self._settings = {"REITOS_STATE_AUTOSAVE": "1000000", **environment_for(way)}
         self._folders = (f"session{number}" for number in itertools.count())
 
     @functools.cached_property
     def _server(self):
-        server = ReitosServer(env={"REITOS_STATE_AUTOSAVE": "1000000", "REITOS_STATE_LOOK": "0.02"}, spares=0,
+        server = ReitosServer(env={**self._settings, "REITOS_STATE_LOOK": "0.02"}, spares=0,
                               preload="quick_kernel,observer")
         server.env["REPAIR_CUES"] = f"{server.home}/cues.link"
         for module in HERE / "repair_cues.py", LIBRARY / "observer.py", LIBRARY / "quick_kernel.py":
@@ -199,17 +204,19 @@ class Users(contextlib.ExitStack):
         libraries = install_cues(cli.home)
         for module in HERE / "repair_cues.py", LIBRARY / "observer.py":
             shutil.copy(module, libraries)
-        cli.env.update(PYTHONPATH=libraries, REITOS_STATE_AUTOSAVE="1000000",
-                       REPAIR_CUES=f"{cli.home}/cues.link")
+        cli.env.update(self._settings, PYTHONPATH=libraries, REPAIR_CUES=f"{cli.home}/cues.link")
         return cli
 
     @contextlib.contextmanager
     def new(self, is_script):
         """Yields a user with an empty folder."""
-        if is_script:
-            folder = self._cli.work / next(self._folders)
-            folder.mkdir()
-            yield ScriptUser(self._cli, folder, Path(self._cli.env["REPAIR_CUES"]))
-            return
-        with ReitosKernel(self._server, next(self._folders)) as kernel:
-            yield NotebookUser(kernel, Path(self._server.env["REPAIR_CUES"]))
+        with contextlib.ExitStack() as stack:
+            if is_script:
+                folder = self._cli.work / next(self._folders)
+                folder.mkdir()
+                user = ScriptUser(self._cli, folder, Path(self._cli.env["REPAIR_CUES"]))
+            else:
+                kernel = stack.enter_context(ReitosKernel(self._server, next(self._folders)))
+                user = NotebookUser(kernel, Path(self._server.env["REPAIR_CUES"]))
+            user.must_rebuild = self._way == REBUILD
+            yield user
