@@ -90,6 +90,8 @@ class Dispatcher:
 
 
 _dispatcher = Dispatcher()
+# around_execution() calls these with True when a thread's outermost import starts, and with False when it ends.
+execution_observers: list[Callable[[bool], None]] = []
 
 
 def before_search(observer: Callable[[str], None]) -> None:
@@ -143,6 +145,17 @@ def around_execution(before: Callable[[], object], after: Callable[[object, bool
     """
     from reitos import _state
 
+    def on_start() -> None:
+        before()
+        for observer in tuple(execution_observers):
+            observer(True)
+
+    def on_end(module: object, is_outermost: bool) -> None:
+        after(module, is_outermost)
+        if is_outermost:
+            for observer in tuple(execution_observers):
+                observer(False)
+
     bootstrap = sys.modules["_frozen_importlib"]
     for name in "_load_unlocked", "_exec":  # the second reloads a module
-        EXECUTION.replace(bootstrap, name, _state.watch_imports(getattr(bootstrap, name), before, after))
+        EXECUTION.replace(bootstrap, name, _state.watch_imports(getattr(bootstrap, name), on_start, on_end))

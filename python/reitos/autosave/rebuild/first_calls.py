@@ -121,13 +121,25 @@ class FirstCalls(Calls):
         """Recognizes a read far from the outputs by its folder, since a data set may have millions of files."""
         if self._thread.is_plain:
             return True
+        if plain is posix.lstat and len(args) == 1 and not named and type(args[0]) is str:
+            return self._is_far(args[0]) or self._is_lasting(args[0])
         if plain is _io.open:
             if (args[1] if len(args) > 1 else named.get("mode", "r")) not in ("r", "rb", "rt"):
                 return False
         elif plain not in READERS or "dir_fd" in named:
             return False
         name = os.fspath(args[0]) if args and isinstance(args[0], os.PathLike) else args and args[0]
-        if type(name) is not str or name.endswith(".."):
+        return type(name) is str and self._is_far(name)
+
+    def _is_lasting(self, name: str) -> bool:
+        """Recognizes the folders above the outputs. realpath() passes them for each module of a library."""
+        if name.startswith("/") and name not in self._first_view.is_lasting:
+            with self.plainly():
+                self._first_view.classify_lasting(name)
+        return self._first_view.is_lasting.get(name, False)
+
+    def _is_far(self, name: str) -> bool:
+        if name.endswith(".."):
             return False
         folder = name.rpartition("/")[0]
         if not name.startswith("/"):

@@ -80,6 +80,7 @@ class FirstView(View):
         self.moves: dict[str, str] = {}  # from fresh names to the saved ones, once the set-up has ended
         self.has_skipped_program = False
         self.is_far: dict[str, bool] = {}  # by a folder as the program spells it: no entry concerns the view
+        self.is_lasting: dict[str, bool] = {}  # by an absolute path: it is a folder that the run has not made
         self._since_ns = outputs.since_ns
         self._origins = outputs.origins
         self._known = set(outputs.known)
@@ -100,6 +101,10 @@ class FirstView(View):
         """Returns whether the path is an output, holds one, or lies beside or in one. The rest is real."""
         if path in self._around or os.path.dirname(path) in self._beside:
             return True
+        return self._is_changed(path)
+
+    def _is_changed(self, path: str) -> bool:
+        """Returns whether the run or the set-up has changed the path, or a folder above it."""
         return any(each in self._known or each in self._hidden or each in self.created
                    for each in with_parents(path))
 
@@ -109,6 +114,14 @@ class FirstView(View):
             self.is_far.clear()
         real = self.shown(os.path.realpath(folder or "/"))
         self.is_far[folder] = real != "/" and real not in self._around and not self.concerns(real + "/entry")
+
+    def classify_lasting(self, path: str) -> None:
+        """Adds an absolute path to `is_lasting`."""
+        if len(self.is_lasting) >= FOLDERS_MAX:
+            self.is_lasting.clear()
+        real = os.path.realpath(path)
+        is_changed = self._is_changed(real) or self._is_changed(os.path.normpath(path)) or self.is_output(real)
+        self.is_lasting[path] = os.path.isdir(real) and not is_changed
 
     def locate(self, path: str, follows_link: bool) -> str | None:
         located = Overlay.locate(self, path, follows_link)
@@ -218,6 +231,7 @@ class FirstView(View):
                     os.rmdir(path)
         self.created.discard(path)
         self.is_far.clear()
+        self.is_lasting.clear()
         if os.path.lexists(path):
             self._hidden.add(path)
 

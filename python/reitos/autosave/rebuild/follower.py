@@ -1,8 +1,9 @@
 """Follows a running program along the savepoint's route, and offers each stop as the end of the set-up.
 
-The main thread is traced. A frame is the route's next step if it has that step's source, and the frame before
-it waits in the saved call. Only those frames report their lines. In the header of a `for` loop they report each
-instruction, which finds the moment at which the iterator exists and has given no item.
+The main thread is traced, except during imports, which no route passes. A frame is the route's next step if it
+has that step's source, and the frame before it waits in the saved call. Only those frames report their lines. In
+the header of a `for` loop they report each instruction, which finds the moment at which the iterator exists and
+has given no item.
 
 The program has left the route if such a frame returns, comes to a line beyond the saved one or in another
 branch, or starts a second iteration of a loop that it was to pass. The set-up then ends at once, so that it
@@ -16,6 +17,7 @@ import inspect
 import itertools
 import os
 import sys
+import threading
 import types
 from collections.abc import Callable
 from typing import NoReturn, Protocol
@@ -26,6 +28,7 @@ from reitos.autosave.corrections.running_loops import progress_of
 from reitos.autosave.rebuild import copies
 from reitos.autosave.rebuild.route import Step
 from reitos.autosave.watcher import RETURN, Offsets, Watcher
+from reitos.patches import import_hooks
 from reitos.state.frames import NotResumable, frame_reader, reentry
 from reitos.state.frames.syntax import NEXT_ITEM, number_of
 from reitos.wording.messages import message
@@ -80,6 +83,7 @@ class Follower:
         self.copies = copies.Copies(self._on_reach)
         self._has_started = False
         self._is_deciding = False  # the destination is at work, and nothing is traced
+        self._importer: int | None = None  # the traced thread, while it imports
 
     def start(self) -> None:
         """Starts to trace. Raises NotResumable."""
@@ -87,10 +91,23 @@ class Follower:
             raise NotResumable(message("being-traced"))
         self._watcher.start()
         self._has_started = True
+        import_hooks.execution_observers.append(self._on_import)
+
+    def _on_import(self, is_starting: bool) -> None:
+        """Pauses the tracing for an import, because it slows Python code down. For any thread."""
+        if is_starting and sys.gettrace() is self._watcher:
+            self._importer = threading.get_ident()
+            sys.settrace(None)
+        elif not is_starting and self._importer == threading.get_ident():
+            if os.getpid() == self._pid and sys.gettrace() is None:
+                self._watcher.start()
+            self._importer = None
 
     def is_displaced(self) -> bool:
         """Returns whether the program has replaced or removed the trace function."""
-        return self._has_started and not self._is_deciding and sys.gettrace() is not self._watcher
+        if self._is_deciding or self._importer is not None:
+            return False
+        return self._has_started and sys.gettrace() is not self._watcher
 
     def is_in_saved_call(self) -> bool:
         return bool(self._visits) and self._visits[-1].level.call() == self._visits[-1].step.point
@@ -100,6 +117,8 @@ class Follower:
         for visit in self._visits:
             visit.level.frame.f_trace_opcodes = False
         self._visits = []
+        if self._has_started:
+            import_hooks.execution_observers.remove(self._on_import)
         self._has_started = False
         self._watcher.stop()
         self.copies.close(reentered)
