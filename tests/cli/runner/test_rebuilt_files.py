@@ -48,6 +48,7 @@ PROGRAMS = {
     "refusing": program("""
         out = "runs/one"
         assert not os.path.exists("runs") and not glob.glob("**/*.pt", recursive=True)
+        assert os.path.lexists(os.getcwd()) and not os.path.lexists(os.path.abspath("runs"))
         os.makedirs(out)
         assert not os.listdir(out)
         log = open(f"{out}/log.txt", "x")
@@ -127,6 +128,14 @@ PROGRAMS = {
         assert os.path.getsize("out/tokens.bin") == 2 and not glob.glob("out/*.pt")
         log = open("out/log.txt", "w")
     """, CHECKPOINT),
+    "native writers": program("""
+        import ctypes
+        out = "out"
+        os.mkdir(out)
+        os.close(ctypes.CDLL(None).creat(b"out/log.txt", 0o644))
+        subprocess.run([sys.executable, "-c", "open('out/' + 'best.pt', 'w').write('initial')"], check=True)
+        log = open("out/log.txt", "a")
+    """, CHECKPOINT + "    if step == 1: pathlib.Path('out/best.pt').write_text('trained')"),
     "atomic writes": program("""
         import tempfile
         out = "out"
@@ -198,7 +207,7 @@ PROGRAMS = {
     "forked worker": with_worker("fork", "log"),
     "spawned worker": with_worker("spawn", "None"),
 }
-IN_CI = "refusing", "time stamp", "consumed inputs"
+IN_CI = "refusing", "time stamp", "consumed inputs", "native writers"
 KILLED_SET_UPS = "time stamp", "clearing", "commands", "first contents", "mapped data"
 
 
@@ -232,6 +241,35 @@ def test_killed_set_up_leaves_the_outputs_and_the_run_continues_twice(run, name)
     run.attempt("rebuild", rc=KILLED, cue="again")
     run.finish("rebuild", first_step=6)
     run.assert_plain_files()
+
+
+def test_what_native_code_overwrote_in_a_killed_set_up_comes_back(run):
+    run.write(PROGRAMS["native writers"])
+    run.attempt(rc=KILLED)
+    run.attempt("rebuild", rc=KILLED, cue="kill")
+    assert (run.work / "out/best.pt").read_text() == "initial"
+    run.finish("rebuild")
+    run.assert_plain_files()
+
+
+@pytest.mark.extended
+def test_overwritten_file_of_a_child_program_is_kept_and_named(run):
+    run.write(program("""
+        os.mkdir("out")
+        subprocess.run([sys.executable, "-c", "open('out/' + 'rows.csv', 'w').write('header')"], check=True)
+    """, "if step < 2: os.system(f'echo {step} >> out/rows.csv')"))
+    run.attempt(rc=KILLED)
+    kept = ".after-savepoint/out/rows.csv.after-savepoint"
+    assert f"contents are kept in {kept}" in run.attempt("rebuild").err
+    assert (run.work / kept).read_text() == "header0\n1\n"
+
+
+@pytest.mark.extended
+def test_set_up_is_not_traced_during_an_import(run):
+    files = program("import library\nprint('traced', library.is_traced)", "pass")
+    run.write({**files, "library.py": "import sys\nis_traced = sys.gettrace() is not None\n"})
+    run.attempt(rc=KILLED)
+    assert "traced False" in run.finish("rebuild").out
 
 
 @pytest.mark.extended

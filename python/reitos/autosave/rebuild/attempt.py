@@ -124,10 +124,12 @@ class Attempt:
         plan = ChangePlan(autosave.version, autosave.where)
         file_guard.check_newer_work(plan, cell.execution, autosave)
         self._read_outline()
+        self._outputs = FirstStart(cell, self._running["written"])
+        if not self._command.dry_run:
+            self._outputs.recover()
         self._check(plan)
         self._verifier = Verifier(cell, autosave, cell.witness.store)
         self._follower = Follower(self._steps, cell.code, self)
-        self._outputs = FirstStart(cell, self._running["written"])
         self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
@@ -202,6 +204,8 @@ class Attempt:
     def give_up(self, why: str) -> NoReturn:
         self._follower.stop()
         self._outputs.abandon()
+        for notice in self._outputs.notices:
+            self._cell.notices.show(notice, True)
         self._cell.rebuilding.fail(message("rebuild-failed", why=why))
 
     def find_progress(self, step: Step, loop: ast.For) -> int | None:

@@ -2,6 +2,7 @@ rebuild_files = files(
   '__init__.py',
   'arrays.py',
   'attempt.py',
+  'backups.py',
   'copies.py',
   'diversion.py',
   'earlier_cells.py',

@@ -5,7 +5,8 @@ which fresh names give way to saved ones. When the undo has returned the files t
 has left open is connected to them, and its copies are removed. All ranks must call enter() and leave().
 
 No output is moved or changed before the undo. After a failure, abandon() removes what the set-up has created
-beside the outputs. After a kill, the next enter() sets that aside. enter() and leave() raise NotResumable.
+beside the outputs. After a kill, the next recover() sets that aside. Writes that pass the view by are repaired
+at the same three moments (backups.py). recover(), enter() and leave() raise NotResumable.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from reitos.autosave.files.nodes import FILE
 from reitos.autosave.files.plan import kept_link
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
-from reitos.autosave.rebuild import fresh_names, open_logs
+from reitos.autosave.rebuild import backups, fresh_names, open_logs
 from reitos.autosave.rebuild.diversion import Diversion
 from reitos.autosave.rebuild.first_view import RunOutputs, read_journal, with_parents
 from reitos.autosave.rebuild.fresh_names import EVENTS_MARK
@@ -34,10 +35,12 @@ from reitos.autosave.setup.overlay import COPY_BYTES_MAX
 from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopened
 from reitos.state.process.moved_folder import after_arrival
-from reitos.wording.messages import message
+from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.running_cell import RunningCell
+
+BACKUPS = "-backups"  # ends the name of their folder
 
 
 def _is_kept_from_set_up(path: str, ignored: set[str]) -> bool:
@@ -58,6 +61,7 @@ class FirstStart:
         self._written = written
         self._log = self._files.find_log(written["log"])
         self._folder = ""  # the scratch folder of all ranks
+        self._backups = ""  # their folder, in the first rank of each host
         self._outputs = RunOutputs({}, [], [])
         self._diversion: Diversion | None = None
         self._removed = removed_paths.read_saved(written.get("removed", ()))
@@ -66,14 +70,33 @@ class FirstStart:
 
     # ---- before the set-up ----
 
+    def recover(self) -> None:
+        """Clears up for killed set-ups. All ranks call it, before they check the outputs."""
+        try:
+            last_run_ns = max((evidence.read_log(self._log, None) or Changes()).runs, default=0)
+            for stale in glob.glob(os.path.join(glob.escape(self._make_parent()), "*")):
+                started_ns = int(os.path.basename(stale).partition("-")[0])
+                if started_ns > last_run_ns:  # else the run has gone on since, with those files
+                    fresh_names.set_aside(self._created_results(stale))
+                    if stale.endswith(BACKUPS):
+                        self.notices += backups.settle(stale, was_killed=True)
+                shutil.rmtree(stale, ignore_errors=True)
+        except OSError as error:
+            raise NotResumable(message("set-up-files-failed", why=error)) from error
+        self._gather("first start recovered", [])
+
     def enter(self) -> None:
         """Hides the run's outputs from the program. Call it just before the program's first line."""
         try:
             self._files.end_runs()
             changes = evidence.read_log(self._log, None) or Changes()
             states = self._read_states(changes)
-            own = self._make_own_folder(changes)
+            own = os.path.join(self._make_parent(), f"{file_clock.now()}-{os.getpid()}")
             self._agree(own, states, changes)
+            if self._folder == own + "-view":
+                self._backups = own + BACKUPS
+                created = [path for path, origin in self._outputs.origins.items() if origin == CREATED]
+                backups.take(self._backups, set(self._outputs.known), created)
             diversion = Diversion(self._folder, own, self._outputs)
             self._show_first_contents(diversion, states, changes)
             self._gather("first start shown", [])
@@ -90,15 +113,9 @@ class FirstStart:
                 states[path] = CREATED
         return states
 
-    def _make_own_folder(self, changes: Changes) -> str:
-        """Returns the name of this process's scratch folder, after clearing up for killed set-ups."""
-        parent = os.path.realpath(self._files.make_scratch_folder(self._written["log"]))
-        for stale in glob.glob(os.path.join(glob.escape(parent), "*")):
-            started_ns = int(os.path.basename(stale).partition("-")[0])
-            if started_ns > max(changes.runs, default=0):  # else the run has gone on since, with those files
-                fresh_names.set_aside(self._created_results(stale))
-            shutil.rmtree(stale, ignore_errors=True)
-        return os.path.join(parent, f"{file_clock.now()}-{os.getpid()}")
+    def _make_parent(self) -> str:
+        """Returns the folder that holds this rank's scratch folders."""
+        return os.path.realpath(self._files.make_scratch_folder(self._written["log"]))
 
     def _agree(self, own: str, states: dict[str, State], changes: Changes) -> None:
         """Merges the outputs of all ranks, and chooses the first rank's scratch folder for their view."""
@@ -176,6 +193,16 @@ class FirstStart:
             fresh_names.remove(self._created_results(self._folder), {})
             with contextlib.suppress(OSError):  # another rank is doing so, or else the next enter() reports it
                 fresh_names.set_aside(self._created_results(self._folder))
+            try:
+                self._settle_backups()
+            except NotResumable as error:  # the copies stay for the next recover()
+                self.notices.append(reason_of(error))
+
+    def _settle_backups(self) -> None:
+        try:
+            self.notices += backups.settle(self._backups) if self._backups else []
+        except OSError as error:
+            raise NotResumable(message("set-up-files-failed", why=error)) from error
 
     def leave(self, replaced: dict[str, str]) -> None:
         """Prepares for the undo, once the objects are loaded.
@@ -186,6 +213,7 @@ class FirstStart:
         self.arrive()
         view = self._diversion.view
         self._diversion.release_workers()
+        self._settle_backups()
         names = [os.path.basename(path) for path in read_journal(self._folder)]
         pairs = [pair for pair in fresh_names.substitutions(replaced) if any(pair[0] in name for name in names)]
         posts = self._gather("first start left", [json.dumps(pair) for pair in pairs])
