@@ -116,6 +116,11 @@ PROGRAMS = {
         print("header", file=log)
     """, CHECKPOINT + "    if step > 2: pathlib.Path('late.txt').write_text(str(step))",
         files={"last.pt": "older", "all.csv": "older row\n", "late.txt": "older"}),
+    "input that became a loop of links": program("", """
+        if step == 0:
+            os.remove("latest")
+            os.symlink("latest", "latest")
+    """, files={"latest": "older"}),
     "commands": program("""
         out = "out"
         os.system("rm -rf out")

@@ -148,7 +148,7 @@ class FirstStart:
                 os.makedirs(view.upper + os.path.dirname(path), exist_ok=True)
                 with open(view.upper + path, "wb") as file:
                     file.write(contents)
-                with contextlib.suppress(FileNotFoundError):  # the run has deleted it
+                if os.path.isfile(path):  # the run may have deleted it, or made it a link that leads nowhere
                     shutil.copymode(path, view.upper + path)
 
     def _first_contents(self, path: str, state: State | None, changes: Changes) -> bytes | None:
