@@ -27,6 +27,7 @@ def continue_cell(trial, before):
     if "Nothing to continue" in output.stdout or output.error.startswith("UsageError"):
         offers = [notice for notice in trial.kernel.notices[earlier:] if "to resume it" in notice.text]
         assert not offers, f"an offered savepoint does not work: {output.text()}"
+        assert "cannot load the savepoint" not in output.text(), f"an internal error: {output.text()}"
         if before and not re.search("[Rr]estored the .*variables", output.text()):
             trial.check_state(before, files=False)
         trial.end(Verdict.REFUSED, output.text())
