@@ -127,6 +127,37 @@ PROGRAMS = {
                 print("result", sums.loss, memory[:], table["steps"])
         main()
         """,
+    "environment variables and deleted variables": """
+        model, warm_up = Model(), [1]
+        os.environ.update(PHASE="warm-up", FROZEN="1", SERVER_PORT=str(is_continued()))
+        for count in range(12):
+            model.step()
+            if count == 1:
+                os.environ.update(PHASE="main", LEVEL="2")
+                del os.environ["FROZEN"], warm_up
+            cues(count)
+        assert os.environ["SERVER_PORT"] == str(is_continued())
+        print("result", *map(os.getenv, ["PHASE", "FROZEN", "LEVEL"]), "warm_up" in globals())
+        """,
+    "variables that a running block keeps": """
+        import contextlib
+        @contextlib.contextmanager
+        def noting(rows):
+            yield
+            rows.append("end")
+        class Stage(list):
+            def __enter__(self): pass
+            def __exit__(self, *error): self.append("end")
+        model, rows, stage, earlier = Model(), [], Stage(), []
+        with noting(rows), stage:
+            for count in range(12):
+                model.step()
+                if count == 1:
+                    earlier += rows, stage
+                    rows, stage = ["second"], Stage(["second"])
+                cues(count)
+        print("result", rows, stage, earlier)
+        """,
     "generator": """
         class Engine:
             def epoch(self, start):

@@ -172,6 +172,16 @@ def test_option_rebuilds_a_cell_without_gaps(nb):
     assert nb.value("seen") == "[0, 1, 2, 3, 4]"
 
 
+def test_variables_that_the_cell_has_deleted_stay_deleted(nb):
+    nb.run("raw = early = reused = [1]")
+    nb.calm(compared=False)
+    nb.run_until_killed("del raw, reused\nfor i in range(5):\n"
+                        "    if i == 0: del early\n    save_if(i == 1); kill_if(i == 3)")
+    nb.run("os.environ['REITOS_CONTINUE'] = 'rebuild'; reused = 2")
+    assert "Running the set-up again" in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("globals().keys() & {'raw', 'early'}, reused") == "(set(), 2)"
+
+
 def test_savepoint_that_does_not_load_is_rebuilt(nb):
     nb.run("import things\nbox = things.Table('a'); box.total = 0")
     nb.calm(compared=False)

@@ -41,7 +41,7 @@ from reitos.autosave.rebuild.route import Step
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave, quote_command
 from reitos.autosave.witness.verifier import Verifier
-from reitos.state.common import continue_options
+from reitos.state.common import continue_options, names
 from reitos.state.common.continue_options import INEXACT
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
@@ -52,7 +52,7 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.frames import definitions, frame_reader
 from reitos.state.frames.syntax import Body
 from reitos.state.objects import generators, load_notes, restored_threads
-from reitos.state.process import modules
+from reitos.state.process import ambient, modules
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message, reason_of
 
@@ -267,6 +267,9 @@ class Attempt:
             process.load(loader)
             position = frames.load(loader)
         namespace.update((name, value) for name, value in values.items() if value is not ABSENT)
+        deleted = names.find_deleted([cell.source, *names.cell_sources(namespace)])
+        for name in deleted - variables.keys() - saved.missing.keys() - ambient.excluded:
+            namespace.pop(name, None)
         self._notes += process.assign() + load_notes.take_notes({}) + self._describe_gaps(pairing)
         self._notes += Downtime(cell.host, cell.source, self._autosave.count,
                                 self._running.get("clocks")).skip(position, is_edited=False)

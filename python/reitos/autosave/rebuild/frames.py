@@ -11,6 +11,7 @@ from reitos import _state
 from reitos.autosave import position as positions
 from reitos.autosave.call_stack import Level
 from reitos.autosave.position import Position
+from reitos.autosave.rebuild import running_blocks
 from reitos.autosave.rebuild.loading import Loader
 from reitos.autosave.rebuild.pairing import Pairing
 from reitos.autosave.rebuild.pairs import Mismatch
@@ -65,6 +66,10 @@ class Frames:
 
     def add_to(self, pairing: Pairing, names: list[str]) -> None:
         """Adds the variables and the stack of each frame. `names` has what to call each frame."""
+        for frame, stack in zip(self._frames, self._stacks, strict=False):
+            for saved, value in zip(frame["stack"], stack.values, strict=False):
+                for held in running_blocks.list_held(saved, value):
+                    pairing.add(*held, is_optional=True)
         for depth, frame in enumerate(self._frames):
             for name, saved in (*frame.get("cells", {}).items(), *frame.get("variables", {}).items()):
                 pairing.add(saved, self._live_variable(depth, name), name)

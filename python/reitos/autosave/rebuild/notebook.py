@@ -31,11 +31,11 @@ from reitos.autosave.rebuild.earlier_cells import EarlierCells, Past
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints
 from reitos.state.common import continue_options
-from reitos.state.common.names import user_names
+from reitos.state.common.names import cell_sources, find_deleted, user_names
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import abridged, counted
 from reitos.state.objects import open_files, substitutes
-from reitos.state.process import library_state
+from reitos.state.process import ambient, library_state
 from reitos.state.restoring import recompute
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording import losses
@@ -118,6 +118,7 @@ class CellRebuild:
     def _keep_later_work(self, later: LaterChanges) -> None:
         """Remembers the variables that later cells have added. Raises NotResumable if they changed others."""
         saved = {entry["name"] for entry in later.savepoint["names"]}
+        deleted = find_deleted([self._cell.source, *cell_sources(self._cell.namespace)]) - ambient.excluded
         changed: set[str] = set()
         for step in later.history.steps:
             if not isinstance(step, Cells):
@@ -130,10 +131,12 @@ class CellRebuild:
             touched = {name for name in touched if name.partition(".")[0] in used | step.assigned()}
             changed |= touched - step.assigned() if step.is_on_savepoint else set()
             changed |= touched & saved
+            deleted -= step.assigned()
         if changed:
             raise NotResumable(message("rebuild-takes-no-changes", what=abridged(sorted(changed))))
         variables = user_names(self._cell.namespace, self._cell.host.ipython)
-        self._added = {name: value for name, value in variables.items() if name not in saved}
+        self._added = {name: value for name, value in variables.items()
+                       if name not in saved and name not in deleted}
 
     def _has_live_objects(self, later: LaterChanges) -> bool:
         """Returns whether the cell has stopped in this process, and has left its unsaveable objects usable."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from reitos.autosave.rebuild import environment
 from reitos.autosave.rebuild.graph import SavedState
 from reitos.autosave.rebuild.loading import Loader
 from reitos.autosave.rebuild.pairing import Pairing
@@ -48,7 +49,7 @@ class ProcessState:
             if value is not fresh:
                 self._changed[name] = value
         self._ambient = {part: loader.value(self._ambient[part])
-                         for part in AMBIENT_PARTS if part in self._ambient}
+                         for part in (*AMBIENT_PARTS, "environment") if part in self._ambient}
 
     def assign(self) -> list[str]:
         """Assigns the modules' variables, and the libraries' state. Returns notices."""
@@ -58,4 +59,6 @@ class ProcessState:
     def restore_ambient(self) -> list[str]:
         """Sets the random generators and the modes. Call it last, since a reducer may draw. Returns notices."""
         notes: list[str] = ambient.restore(self._ambient, parts=AMBIENT_PARTS)
+        if "environment" in self._ambient:
+            notes += environment.restore(self._ambient["environment"])
         return notes

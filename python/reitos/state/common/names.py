@@ -29,6 +29,11 @@ def cell_sources(namespace):
     return namespace.get("_ih", script_sources)
 
 
+def find_deleted(sources):
+    """Returns the words that follow `del` in the sources, among which are the variables that they delete."""
+    return set(re.findall(r"\w+", " ".join(re.findall(r"\bdel\b([^\n#;]*)", "\n".join(sources)))))
+
+
 def begin():
     """%pylab hides what it imports, too, and that is the user's."""
     global hidden_at_start, module_at_start
