@@ -36,7 +36,7 @@ def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
         assert result.outcome is not Outcome.FAILED, f"seed {seed}:\n{session}\n{result.detail}"
 
 
-@pytest.mark.parametrize("seed", quick_and_extended(range(20), [1, 2]))
+@pytest.mark.parametrize("seed", quick_and_extended(range(20), [2]))
 @pytest.mark.parametrize("is_script", [False, True], ids=["cells", "script"])
 def test_folder_of_a_rebuilt_run_equals_plain_python_or_a_notice_says_why(rebuilder, seed, is_script):
     session = generate(seed)
@@ -53,6 +53,13 @@ def test_no_content_is_lost_through_kills_pauses_going_back_and_edits(runner, se
 def test_continuing_does_not_repeat_what_imports_do_to_files(runner, seed):
     session = generate(seed, imports.choose(seed))
     result = runner.run(session)
+    assert result.outcome is Outcome.EQUAL, f"{session}\n{result.detail}"
+
+
+@pytest.mark.parametrize("seed", quick_and_extended(range(len(imports.IMPORTS)), [0]))
+def test_a_rebuild_does_not_repeat_what_imports_do_to_files(rebuilder, seed):
+    session = generate(seed, imports.choose(seed))
+    result = rebuilder.run(session)
     assert result.outcome is Outcome.EQUAL, f"{session}\n{result.detail}"
 
 

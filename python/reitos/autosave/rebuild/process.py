@@ -13,11 +13,11 @@ from reitos.autosave.rebuild.graph import SavedState
 from reitos.autosave.rebuild.loading import Loader
 from reitos.autosave.rebuild.pairing import Pairing
 from reitos.state.common.reflection import ABSENT
-from reitos.state.process import ambient, library_state, modules
+from reitos.state.process import ambient, library_state, modules, repeated_imports
 
 # The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
-AMBIENT_PARTS = ("folder", "numpy_options", "torch_options", "decimal", *ambient.STREAMS, "cuda_random",
-                 "cuda_seeds", "xpu_random", "cudnn_dropout")
+AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "torch_options", "decimal",
+                 *ambient.STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout")
 REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
 
 
@@ -43,6 +43,9 @@ class ProcessState:
 
     def load(self, loader: Loader) -> None:
         """Writes the paired objects. Call it within Loader.loading()."""
+        # A module that the loop had imported is imported again on its next use, and must change no file then.
+        repeated_imports.note_saved(loader.value(self._ambient.get("own_modules", {})),
+                                    ambient.listed(self._ambient.get("modules", ())))
         for name in filter(self._is_assigned, self._saved):
             fresh = self._live.get(name, ABSENT)
             value = loader.slot(self._saved[name], fresh)
