@@ -27,6 +27,44 @@ def work(connection, log):
 """
 
 
+LOGGING_WORKER = """
+import contextlib
+def await_heartbeat():
+    # At a heartbeat, the undo log records the files that are no longer open.
+    files = sys.modules["reitos.autosave.files.written_files"].WrittenFiles
+    plain, beats = files._on_heartbeat, []
+    files._on_heartbeat = lambda self: (plain(self), beats.append(1))
+    while not beats:
+        time.sleep(0.05)
+    files._on_heartbeat = plain
+def work(connection):
+    log = open("out/worker.csv", "w")
+    table = csv.writer(log)
+    table.writerow(["header"])
+    log.flush()
+    with contextlib.suppress(EOFError):
+        while (step := connection.recv()) is not None:
+            table.writerow([step])
+            log.flush()
+            connection.send(step)
+"""
+
+
+def with_logging_worker(method):
+    return program(f"""
+        os.mkdir("out")
+        ours, theirs = multiprocessing.Pipe()
+        worker = multiprocessing.get_context("{method}").Process(target=work, args=(theirs,))
+        worker.start()
+        theirs.close()
+    """, """
+        if step in (4, 6) and "reitos" in sys.modules:
+            await_heartbeat()
+        ours.send(step)
+        ours.recv()
+    """, "ours.send(None)\nworker.join()", LOGGING_WORKER)
+
+
 def with_worker(method, log):
     return program(f"""
         out = "out"
@@ -245,6 +283,15 @@ def test_killed_set_up_leaves_the_outputs_and_the_run_continues_twice(run, name)
         == {path: state for path, state in before.items() if path.name != "tokens.bin"}  # a child rewrites it
     run.attempt("rebuild", rc=KILLED, cue="again")
     run.finish("rebuild", first_step=6)
+    run.assert_plain_files()
+
+
+def test_log_that_only_a_worker_has_open_returns_to_the_savepoint(run):
+    run.write(with_logging_worker("forkserver"))
+    run.attempt(rc=KILLED)
+    (run.work / "cue-kill").unlink()
+    assert "NOT returned" not in run.attempt("rebuild", rc=KILLED).err  # before another savepoint
+    run.finish("rebuild")
     run.assert_plain_files()
 
 

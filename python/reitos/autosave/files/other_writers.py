@@ -23,6 +23,7 @@ READS_MAX = 16
 SEARCH_S = 0.5
 
 ranks: set[int] = set()  # the processes of this one's job, whose files are undone together
+worker_logs: set[str] = set()  # the files that this process's workers had open for writing at its last savepoint
 
 
 def _is_descendant(pid: int) -> bool:
@@ -107,7 +108,7 @@ class CloseCounter:
         foreign = [watch for watch in self._paths if self._own[watch] < still_open[watch]]
         for watch in foreign:
             self._own[watch] = still_open[watch]
-        return {self._paths[watch] for watch in foreign}
+        return {self._paths[watch] for watch in foreign} - worker_logs
 
     def stop(self) -> None:
         if self._fd >= 0:

@@ -563,7 +563,7 @@ class WrittenFiles:
                 self._note_other_writers(self._closes.closed_by_others())
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
-                    self._for_each_log(self._close_except, busy | self._cleaned)
+                    self._for_each_log(self._close_except, busy | self._cleaned | other_writers.worker_logs)
                 self._remove_surplus()
                 if self._is_watching:
                     self._check_space(publishes=True)
@@ -712,7 +712,7 @@ class WrittenFiles:
             self._recent.update(dict.fromkeys(written["signatures"], self._folder))
             for writer in writers:
                 self._resume_writer(writer)
-            for path in of_imports:
+            for path in (*of_imports, *other_writers.worker_logs):
                 self._record(Change(events.WRITE, path, events.ALL_BYTES))
                 self._closes.watch(path)
             if log is None:

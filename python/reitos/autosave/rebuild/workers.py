@@ -20,6 +20,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TypedDict
 
 from reitos.autosave import NotResumable
+from reitos.autosave.files import other_writers
 from reitos.autosave.rebuild import worker_datasets, worker_link, worker_pipes, worker_registry
 from reitos.autosave.rebuild.worker_pipes import Unread
 from reitos.autosave.rebuild.worker_registry import Worker
@@ -28,6 +29,7 @@ from reitos.state.common import waiting
 from reitos.state.common.timers import timers
 from reitos.state.objects import open_files
 from reitos.state.process import modules
+from reitos.state.process.moved_folder import after_arrival
 from reitos.state.pytorch import worker_random
 from reitos.wording.messages import from_record, message
 
@@ -172,8 +174,9 @@ def capture() -> SavedWorkers | None:
     with waiting.budget(), _holding(sharing, timers.busy_thread_s) as (held, unread):
         request = {"library_folders": modules.start.path}
         states = _ask(dict.fromkeys(held, request), worker_link.STATE, timers.batch_s)
+    other_writers.worker_logs = {path for state in states.values() for path in state["logs"]}
     if open_files.saved is not None:  # so that the undo returns the workers' logs to the savepoint
-        for path in (path for state in states.values() for path in state["logs"]):
+        for path in other_writers.worker_logs:
             open_files.saved.setdefault(path, False)
     return {"states": {target: list(map(states.get, workers)) for target, workers in by_target.items()},
             "unread": unread}
@@ -216,5 +219,6 @@ def load(saved: SavedWorkers | None) -> list[str]:
                     for worker, state in paired.items()}
         gaps = _ask(requests, worker_link.STATE, 2 * timers.import_s)
         _replace_replies(held, unread, saved["unread"])
+    other_writers.worker_logs = {after_arrival(path) for state in paired.values() for path in state["logs"]}
     names = {(worker.target, name): None for worker in gaps for name in gaps[worker]}
     return [message("worker-gap", target=target, name=name) for target, name in names]
