@@ -1,8 +1,8 @@
 """Remembers the paths that a run has removed or renamed, so that a repeated set-up does not bring them back.
 
 A set-up may fill a queue folder, from which the loop then takes files. The record is part of every savepoint,
-and has the paths that are missing at that time. Beyond NAMES_MAX paths it has their folders instead, each with a
-final "/".
+and has the paths that are missing at that time. Beyond NAMES_MAX paths it has their folders instead, each with
+a final "/".
 """
 
 from __future__ import annotations
