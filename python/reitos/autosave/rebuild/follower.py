@@ -1,9 +1,9 @@
 """Follows a running program along the savepoint's route, and offers each stop as the end of the set-up.
 
 The main thread is traced, except during imports, which no route passes. A frame is the route's next step if it
-has that step's source, and the frame before it waits in the saved call. Only those frames report their lines. In
-the header of a `for` loop they report each instruction, which finds the moment at which the iterator exists and
-has given no item.
+has that step's source, and the frame before it waits in the saved call. Only those frames report their lines.
+In the header of a `for` loop they report each instruction, which finds the moment at which the iterator exists
+and has given no item.
 
 The program has left the route if such a frame returns, comes to a line beyond the saved one or in another
 branch, or starts a second iteration of a loop that it was to pass. The set-up then ends at once, so that it
