@@ -23,7 +23,7 @@ READS_MAX = 16
 SEARCH_S = 0.5
 
 ranks: set[int] = set()  # the processes of this one's job, whose files are undone together
-worker_logs: set[str] = set()  # the files that this process's workers had open for writing at its last savepoint
+worker_logs: set[str] = set()  # those that this process's workers had open for writing at its last savepoint
 
 
 def _is_descendant(pid: int) -> bool:
