@@ -139,6 +139,18 @@ PROGRAMS = {
         assert os.environ["SERVER_PORT"] == str(is_continued())
         print("result", *map(os.getenv, ["PHASE", "FROZEN", "LEVEL"]), "warm_up" in globals())
         """,
+    "options of libraries": """
+        import logging, numpy
+        model = Model()
+        numpy.set_printoptions(formatter={"int": hex})
+        for count in range(12):
+            model.step()
+            if count == 1:
+                logging.getLogger("trainer").setLevel(logging.ERROR)
+                sys.setrecursionlimit(2345)
+            cues(count)
+        print("result", logging.getLogger("trainer").level, sys.getrecursionlimit(), numpy.arange(2))
+        """,
     "variables that a running block keeps": """
         import contextlib
         @contextlib.contextmanager

@@ -1,6 +1,6 @@
 """Loads what a savepoint has outside its variables: modules' state, random generators and modes.
 
-The set-up has installed its own handlers, hooks, registrations and options, so these stay. Objects that they
+The set-up has installed its own handlers, hooks and registrations, so these stay. Objects that they
 share with the variables are written all the same.
 """
 
@@ -16,7 +16,8 @@ from reitos.state.common.reflection import ABSENT
 from reitos.state.process import ambient, library_state, modules, repeated_imports
 
 # The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
-AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "torch_options", "decimal",
+AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "pandas_options", "matplotlib",
+                 "sklearn", "torch_options", "jax", "logging", "interpreter", "decimal",
                  *ambient.STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout")
 REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
 
@@ -61,7 +62,10 @@ class ProcessState:
 
     def restore_ambient(self) -> list[str]:
         """Sets the random generators and the modes. Call it last, since a reducer may draw. Returns notices."""
+        object_options = list(ambient.object_options())  # the plain ones lack them, and would reset them
         notes: list[str] = ambient.restore(self._ambient, parts=AMBIENT_PARTS)
+        for (library, name), value in object_options:
+            ambient.set_option(library, name, value)
         if "environment" in self._ambient:
             notes += environment.restore(self._ambient["environment"])
         return notes
