@@ -237,6 +237,8 @@ class Attempt:
     def _load(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
         """Returns False, and has changed nothing, if the set-up is to go on."""
         cell, namespace = self._cell, self._cell.namespace
+        # This notes what the set-up has replaced in libraries. A saved name stands for the original.
+        modules.collect(namespace, cell.host.ipython)
         with self._image() as image:
             saved = graph.read(image[0], image[1:], namespace)
         if VARIABLE not in saved.variables:

@@ -82,6 +82,13 @@ def thread_attributes(local: threading.local) -> Any:
     return threading.local.__getattribute__(local, "__dict__")
 
 
+def is_users_class(tp: type) -> bool:
+    """Returns whether its instances stay the user's if an import takes one, as from a replaced sys.stdout."""
+    module = class_name(tp)[0]
+    assert state.is_users is not None
+    return module in ("__main__", "__mp_main__") or module in sys.modules and state.is_users(module)
+
+
 def layout_of(tp: type) -> tuple[int, Any, tuple[Any, ...]] | None:
     """How instances are watched: (kind, how to get their attributes, slots). None: they are not."""
     mro = MRO(tp)
@@ -97,6 +104,8 @@ def layout_of(tp: type) -> tuple[int, Any, tuple[Any, ...]] | None:
         return OPAQUE, thread_attributes, ()
     if tp in KINDS:
         return KINDS[tp], False, ()
+    if is_users_class(tp):
+        return None
     if any(caches.is_ignored_class(class_name(t)[0]) for t in mro[:-1] if t not in (*KINDS, threading.local)):
         return None
     base, has_dict = solid_base(tp), tp.__dictoffset__ != 0

@@ -56,6 +56,7 @@ class Start:
         set_names.clear()
         self.seen = ()        # (module or class, its content) before the cell that runs
         self.builtins = {*vars(builtins), "get_ipython"}  # which is there while a cell runs
+        self.built_in_functions = {name: v for name, v in vars(builtins).items() if callable(v)}
         self.cells = 0
         self.argv = sys.argv[:]
 
@@ -310,6 +311,17 @@ def extended():
             patch(("builtins", "", name), ABSENT)
 
 
+def replaced_builtins() -> None:
+    """Notes the built-in functions that the user's modules have replaced, as ranks do to silence print()."""
+    for name, plain in start.built_in_functions.items():
+        where = "builtins", "", name
+        now = vars(builtins).get(name, plain)
+        if where in start.patched:
+            note_original(where, plain)  # a new process has not seen the assignment
+        elif now is not plain and (name == "print" or getattr(code_of(now), "__module__", None) in own_modules):
+            patch(where, plain)
+
+
 def patched(namespace):
     """(name to save it under, value)"""
     sources = cell_sources(namespace)
@@ -322,6 +334,7 @@ def patched(namespace):
         start.cells = len(sources)
     compare()
     extended()
+    replaced_builtins()
     start.seen = ()
     if sys.argv != start.argv:  # also changed in place
         patch(("sys", "", "argv"), start.argv)
