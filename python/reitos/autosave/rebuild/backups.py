@@ -130,7 +130,9 @@ def settle(folder: str, was_killed: bool = False) -> list[str]:
             _put_back(copy, backup.path)
     index.unlink(missing_ok=True)
     shutil.rmtree(folder, ignore_errors=True)  # the undo log takes with it what remains
-    notices = [message("set-up-overwrote", paths=abridged(list(map(shown, lost))))] if lost else []
+    notices: list[str] = []
+    if lost:
+        notices.append(message("set-up-overwrote", paths=abridged(list(map(shown, lost)))))
     if kept:
         notices.append(message("set-up-contents-kept", paths=abridged(list(map(shown, kept)))))
     return notices
