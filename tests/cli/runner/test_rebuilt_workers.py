@@ -78,7 +78,8 @@ def assert_continues_exactly(cli, program):
     return err
 
 
-@pytest.mark.parametrize("name", quick_and_extended(programs.PROGRAMS, ["every place", "unread replies"]))
+@pytest.mark.parametrize("name", quick_and_extended(programs.PROGRAMS,
+                                                    ["every place", "unread replies", "helpers"]))
 def test_workers_continue_with_their_state(cli, name):
     assert_continues_exactly(cli, programs.PROGRAMS[name])
 

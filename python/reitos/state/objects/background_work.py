@@ -60,6 +60,7 @@ class Threads:
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
+        self.standard: set[str] = set()  # the names of those that run only the standard library, as a pool's do
         running = _state.current_frames()
         for thread in threading.enumerate():
             if service_threads.returns_with_owner(thread):
@@ -76,6 +77,8 @@ class Threads:
         elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
                  for module in (*outermost, type(thread).__module__)):
             return
+        if all(module.partition(".")[0] in sys.stdlib_module_names for module in modules):
+            self.standard.add(thread.name)
         for frame in frames:
             self._reachable.add_code(frame.f_code, frame.f_globals, thread.name)
             for value in frame_reader.read_variables(frame).values():
@@ -144,6 +147,11 @@ def executor(save: Handlers, v: Any) -> How:
     return AS_REDUCE, (NEW, (type(v),), attributes)
 
 
+def _has_work(v: Any) -> bool:
+    """Returns whether it is a queue with items, some of which its thread may have taken already."""
+    return (is_a(v, queue.Queue) and v.qsize() > 0) or (type(v) is queue.SimpleQueue and not v.empty())
+
+
 def _report_shared(save: Handlers, v: object) -> None:
     if not findings.are_wanted() or (is_a(v, threading.Event) and vars(v)["_flag"]):
         return
@@ -153,7 +161,9 @@ def _report_shared(save: Handlers, v: object) -> None:
     gap = Gap((v,), why, is_certain=save.threads.runs_users_code(thread))
     if is_a(v, threading.Event):  # most only tell their thread to stop
         gap.only_through = ("wait",)
-        gap.is_renewable = True  # the thread of a queue has state, or it would be a service
+        gap.is_renewable = True
+    else:  # any other thread has state, or it would be a service
+        gap.is_renewable = thread in save.threads.standard and not _has_work(v)
     findings.report_gap(str(save.variable), gap)
 
 
