@@ -27,6 +27,12 @@ def versions(*cells, start=(START,), **options):
 
 
 N = "N = COUNT"
+NUMBERED_LOGS = """import os
+def make():
+    name = next(f'version_{n}' for n in range(99) if not os.path.exists(f'version_{n}'))
+    os.mkdir(name)
+    return name
+"""
 APPEND = "    with open('log', 'a') as f: f.write(str(e))\n    del f\n"
 CONTINUING = {
     "count in another cell": versions(N, f"{LOOP}    print(e, w)\nw *= 2\nprint(N, log)"),
@@ -42,6 +48,9 @@ CONTINUING = {
         f"Path('log').write_text('head')\n{LOOP}{APPEND}    Path(f'at{{e}}').write_text(str(w))\n"
         "    Path('last').write_text(str(w))\nPath('last').write_text('done')",
         edits={"log": None, "at0": None, "last": "other"},
+    ),
+    "folders that the notebook names": versions(
+        N, f"{LOOP}    os.makedirs(f'saved/epoch{{e}}', exist_ok=True)"
     ),
     "objects of the cell itself": versions(
         "class Net:\n    def step(self): self.sum += random.random()\nnet = Net(); net.sum = 0\n"
@@ -97,6 +106,10 @@ STARTING_OVER = {
         N, f"os.environ['PAIR_A'] = '1'\n{LOOP}    print(os.getenv('PAIR_A'))\ndel os.environ['PAIR_A']"
     ),
     "folder": versions(N, f"os.makedirs('a', exist_ok=True); os.chdir('a')\n{LOOP}{APPEND}os.chdir('..')"),
+    "folder that a library names": versions(
+        N, "import logs", f"folder = logs.make()\n{LOOP}    print(f'{{e}}/{{N}}')",
+        files={"logs.py": NUMBERED_LOGS},
+    ),
     "deep expression": versions(N, f"{LOOP}    w += {'+'.join('1' * 200)}"),
     "clock that is not marked": versions(N, f"t = time.monotonic()\n{LOOP}del t"),
 }

@@ -42,6 +42,20 @@ def test_outputs_are_those_of_a_clean_run(cli):
     assert list_outputs(continued) == list_outputs(reused) == list_outputs(clean)
 
 
+@pytest.mark.extended
+def test_a_folder_with_a_time_stamp_keeps_the_earlier_run(cli):
+    loop = (
+        f"writer = SummaryWriter()\nfor epoch in range(epochs):\n    {SLOW}\n"
+        "    Path(writer.log_dir, 'last.txt').write_text(str(epoch))\nwriter.close()"
+    )
+    imports = "import time\nfrom pathlib import Path\nfrom torch.utils.tensorboard import SummaryWriter"
+    write(cli, PARAMETERS, imports, loop)
+    cli.env["REITOS_PYTHON"] = ML_PYTHON
+    repeat(cli)
+    repeat(cli, "-p", "epochs=3")
+    assert sorted(path.read_text() for path in cli.work.glob("runs/*/last.txt")) == ["1", "2"]
+
+
 TRAINING = """%%time
 model = torch.nn.Sequential(torch.nn.Linear(4, 8), torch.nn.Dropout(), torch.nn.Linear(8, 1))
 optimizer = torch.optim.Adam(model.parameters())

@@ -192,7 +192,7 @@ class CellAudit:
             return None
         found = add_unseen_renames(events.read_between(self._position, events.tell()))
         files = self._files.peek(found, bool(reach.facts.words & TESTS_EXISTENCE))
-        if files.volatile:
+        if files.volatile or loop_ends.has_unnamed_folder(files, self._planner.cells):
             return None
         first = self.extension.first
         return {

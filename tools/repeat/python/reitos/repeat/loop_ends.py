@@ -7,11 +7,14 @@ record's fields for results, so the code that reuses a cell also checks and rest
 from __future__ import annotations
 
 import json
+import os
+import re
 from dataclasses import dataclass
 
 from reitos.audit.cache import DamagedObject, Json
-from reitos.audit.host import UNKNOWN
+from reitos.audit.host import DIRECTORY, UNKNOWN
 from reitos.repeat.counted_loops import CountedLoop
+from reitos.repeat.file_audit import FileAudit
 from reitos.repeat.output_files import MustRun
 from reitos.repeat.planner import Planner, Reuse
 from reitos.repeat.printed_counts import update_lines
@@ -31,6 +34,26 @@ class FirstPart:
     def record(self) -> Json:
         """The execution's record, with the fields of its `loop_end` in place."""
         return self.reuse.record
+
+
+def _is_spelled_out(name: str, text: str) -> bool:
+    """Returns whether a path in the text has this part. A field such as `{epoch}` may stand for a number."""
+    pattern = re.escape(name)
+    if re.search(r"[^\W\d_]", name):  # bare numbers would match any field
+        pattern = re.sub(r"\d+", lambda number: rf"(?:{number[0]}|\{{[^{{}}]*\}})", pattern)
+    return re.search(rf"""["'/]{pattern}["'/]""", text) is not None
+
+
+def has_unnamed_folder(files: FileAudit, cells: list[Json]) -> bool:
+    """Returns whether the cell has made a folder whose name the notebook does not spell out.
+
+    A library may have named it after the time or the next free number. A clean run would then make another
+    folder, whereas more iterations would overwrite the files in this one.
+    """
+    text = "\n".join(cell["source"] for cell in cells)
+    made = (name for name, size in files.sizes.items() if size is None)
+    folders = (name for name in made if files.outputs[name]["token"] == DIRECTORY)
+    return not all(_is_spelled_out(os.path.basename(name), text) for name in folders)
 
 
 def _has_only_another_count(planner: Planner, record: Json, loop: CountedLoop) -> bool:
