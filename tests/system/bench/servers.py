@@ -105,8 +105,9 @@ def machine():
     commit = subprocess.run(["git", "-C", REPO, "rev-parse", "--short", "HEAD"],
                             capture_output=True, text=True).stdout.strip()
     script = Path(sys.argv[0]).stem
+    linux = ".".join(platform.release().split(".")[:2])  # the rest names the host's own build
     return {"cpu": model[0] if model else platform.machine(), "cores": os.cpu_count(),
-            "kernel": platform.release(), "load": os.getloadavg()[0],
+            "kernel": linux, "load": os.getloadavg()[0],
             "date": time.strftime("%Y-%m-%d"), "commit": commit or "unknown",
             "command": " ".join(["scripts/bench.sh", "servers" if script == "bench" else script,
                                  *sys.argv[1:]])}
