@@ -161,7 +161,7 @@ def check_graph(session: Session) -> Result:
     setup = common_setup(session) + workloads.LAYERS
     if session.device["type"] != "cuda":
         raise Skipped("needs CUDA or ROCm")
-    notebook = open_notebook(session, setup)
+    notebook = open_notebook(session, setup, REITOS_CONTINUE="restore")  # or the graph would become a gap
     notebook.run(workloads.CAPTURE, "capture a graph while a savepoint is due")
     is_right = notebook.evaluate("y.cpu().allclose(expected.cpu(), atol=1e-3)", "read the graph's result")
     require(is_right or session.device["test_double"], "the captured graph computes a wrong result")
