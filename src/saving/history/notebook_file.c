@@ -251,10 +251,22 @@ static void search_folder(struct search *s, const char *folder)
         closedir(dir);
 }
 
+/* A script's run file is found only by its folder, and each finished run deletes that file. */
+static bool is_search_futile(const struct notebook_file *f)
+{
+    if (is_notebook_name(f->path))
+        return false;
+    struct notebook_file now;
+    notebook_file_stat(f->path, &now);
+    bool is_in_place = inode_id_equal(&now.folder, &f->folder);
+    notebook_file_free(&now);
+    return is_in_place;
+}
+
 char *notebook_file_locate(const struct notebook_file *f, const char *home)
 {
     struct search s = {.wanted = f};
-    if (!f->inode.number)
+    if (!f->inode.number || is_search_futile(f))
         return NULL;
     char *folder = parent_of(f->path);
     for (int existing = 0; existing < 2 && strcmp(folder, "/") != 0;) {

@@ -11,16 +11,20 @@ HEAVY = {"IPython", "ipykernel", "zmq", "tornado", "numpy", "reitos.magics", "re
          "reitos.autosave.continuing.continuation", "reitos.autosave.continuing.corrections.corrections",
          "reitos.autosave.continuing.merge.later_changes", "reitos.autosave.clocks.downtime",
          "reitos.autosave.continuing.setup", "reitos.carry", "reitos.state.idling.idle"}
+# With a tenth to spare. Each module costs a script's start about a third of a millisecond.
+OWN_MODULES_MAX = 500
 LISTING = f"""
 import gc, json, sys
 at_start = list(sys.modules)
 assert gc.isenabled()
 assert any(each is globals() for each in gc.get_objects()), "the namespace is frozen"
+assert gc.get_freeze_count()
 assert not sys.modules["reitos.adapters"]._watch_entry_points.cache_info().misses
 {CUES}
 for i in range(3):
     save_if(i == 0)
 assert sys.modules["reitos.kernel.current"].keeper.execution.last_name
+assert not gc.get_freeze_count()
 after_save = list(sys.modules)
 sys.modules["reitos.script.common.preload"].import_for_continuing()
 print(json.dumps([at_start, after_save, list(sys.modules)]))
@@ -39,6 +43,8 @@ def test_new_run_omits_heavy_modules(cli):
     (cli.work / "a.py").write_text(LISTING)
     at_start, after_save, at_end = map(set, json.loads(cli(*RUN).out))
     assert not HEAVY & at_start
+    packages = [name.partition(".")[0] for name in at_start]
+    assert packages.count("reitos") <= OWN_MODULES_MAX
     assert not HEAVY & after_save
     # Script.extend_path() only notices that a standard module is hidden if that module is loaded.
     assert {name.partition(".")[0] for name in at_end - after_save} == {"reitos"}

@@ -3,13 +3,19 @@
 A later import is a risk: a module beside the script could hide one of Python's, and an upgrade could have
 replaced our files. A new run therefore omits only what serves a kernel or continues a savepoint. If it finds a
 savepoint after all, as in a mirror, it imports the rest just before loading it.
+
+Our modules are tens of thousands of objects, which each full collection would visit, and Python collects
+several times as it exits. They therefore stay frozen (gc.freeze) until the run takes or loads a savepoint,
+which may search the heap.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import gc
 import importlib
+import sys
 from collections.abc import Iterator
 
 FOR_SAVING = (
@@ -34,6 +40,8 @@ FOR_CONTINUING = (
     "reitos.state.idling.idle",  # for stepping aside
 )
 
+_frozen = 0  # how many objects import_for_saving() has frozen; 0 after thaw()
+
 
 @contextlib.contextmanager
 def _without_collections() -> Iterator[None]:
@@ -43,19 +51,34 @@ def _without_collections() -> Iterator[None]:
     try:
         yield
     finally:
-        # This moves the objects to the oldest generation unexamined. They must not stay frozen: the script's
-        # namespace is among them, and Python would not close its files at exit.
         gc.freeze()
-        gc.unfreeze()
         if was_enabled:
             gc.enable()
 
 
+def _thaw_namespace() -> None:
+    """Returns the script's namespace to the collector. The gc module cannot do that for a single object."""
+    namespace = ctypes.py_object(vars(sys.modules["__main__"]))
+    ctypes.pythonapi.PyObject_GC_UnTrack(namespace)
+    ctypes.pythonapi.PyObject_GC_Track(namespace)
+
+
+def thaw() -> None:
+    """Lets searches of the heap find everything again, unless the script has frozen more objects itself."""
+    global _frozen
+    if _frozen and gc.get_freeze_count() <= _frozen:
+        gc.unfreeze()
+    _frozen = 0
+
+
 def import_for_saving() -> None:
     """Imports what every run needs. Call it once the extension is available."""
+    global _frozen
     with _without_collections():
         for name in FOR_SAVING:
             importlib.import_module(name)
+    _thaw_namespace()
+    _frozen = gc.get_freeze_count()
 
 
 def import_for_continuing() -> None:
@@ -63,3 +86,4 @@ def import_for_continuing() -> None:
     with _without_collections():
         for name in FOR_CONTINUING:
             importlib.import_module(name)
+    gc.unfreeze()

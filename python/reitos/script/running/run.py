@@ -36,7 +36,17 @@ from reitos.patches.patching import Patch
 from reitos.script import Refused, report
 from reitos.script.back.choice import SavepointChoice, describe_run
 from reitos.script.back.fork import ForkChoice
-from reitos.script.common import dry_run, failures, launch, restarts, run_identity, runs, source, undo_folder
+from reitos.script.common import (
+    dry_run,
+    failures,
+    launch,
+    preload,
+    restarts,
+    run_identity,
+    runs,
+    source,
+    undo_folder,
+)
 from reitos.script.common.job import Rank
 from reitos.script.common.run_file import PYTHON, RunFile
 from reitos.script.common.step import Step
@@ -389,6 +399,8 @@ class Run:
         """Continues at the savepoint, or starts a new run. Returns the tree of what is left. Raises Refused."""
         keeper = self._keeper
         script = self._script
+        if found:
+            preload.thaw()
         if self.returns and not found:
             raise Refused(message("return-without-savepoint"))
         if self.returns:
@@ -566,6 +578,7 @@ class Run:
 
     def _before_savepoint(self) -> None:
         keeper = self._keeper
+        preload.thaw()
         for stream in sys.stdout, sys.stderr, sys.__stdout__:  # the next process does not print it again
             with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or replaced
                 stream.flush()  # type: ignore[union-attr]
