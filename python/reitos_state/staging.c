@@ -21,6 +21,9 @@
 #define FILE_NAME "reitos-staging" /* as in proc/ksender.c */
 #define BYTES_PER_HEADER_BYTE 512  /* a frame has 8 bytes of header, and on average over 4 KiB */
 #define CHECK_NS 20000000
+#ifndef MADV_POPULATE_WRITE
+#define MADV_POPULATE_WRITE 23 /* from Linux 5.14 */
+#endif
 
 static void *map_area(size_t size)
 {
@@ -113,9 +116,10 @@ static void fault_in_step(struct staging *s)
 {
     char *at = s->base + s->resident;
     size_t len = step_at(at, s->size - s->resident), page = (size_t)getpagesize();
-    if (s->file.is_set) { /* reading allocates these pages, and leaves a save in them intact */
-        for (size_t i = 0; i < len; i += page)
-            (void)((volatile char *)at)[i];
+    if (s->file.is_set) { /* both ways allocate these pages, and leave a save in them intact */
+        if (madvise(at, len, MADV_POPULATE_WRITE) < 0)
+            for (size_t i = 0; i < len; i += page)
+                (void)((volatile char *)at)[i];
         s->resident += len;
         return;
     }
