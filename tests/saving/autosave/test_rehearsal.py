@@ -198,6 +198,56 @@ train(own.Model(), things.Loading("os.remove('kept'); open('log', 'w')"))""")
     assert not verdicts(cli.data)
 
 
+def find_place_of_check(cli, is_killed=False):
+    """Runs train.py until it has a verdict from a rehearsal, and returns where that was."""
+    def list_checked():
+        return [each["where"] for each in verdicts(cli.data) if each["state"] == "checked"]
+
+    (cli.work / "stop").unlink(missing_ok=True)
+    process = cli.start("run", "--resume", "train.py")
+    try:
+        wait_until(list_checked, "the verdict", scaled(900))
+        return list_checked()[0]
+    finally:
+        process.kill() if is_killed else (cli.work / "stop").touch()
+        print(process.communicate(timeout=scaled(120))[1])
+
+
+@pytest.fixture
+def passed(cli):
+    (cli.work / "own.py").write_text("class Model: pass\nclass Other: pass")
+    (cli.work / "train.py").write_text("import os, own, things\n"
+                                       f"value = getattr(own, os.environ.get('KIND', 'Model'))()\n{LOOP}")
+    assert "earlier run" not in find_place_of_check(cli)
+    return cli
+
+
+def test_a_script_that_has_passed_is_not_rehearsed_again(passed):
+    assert "earlier run" in find_place_of_check(passed)
+    assert (passed.data / "run/scripts.log").read_text().count("rehearsal of version") == 1
+
+
+@pytest.mark.parametrize("change", ["script", "module", "package", "class", "damage"])
+def test_a_script_is_rehearsed_again_after_a_change(passed, change):
+    if change in ("script", "module"):
+        with open(passed.work / ("train.py" if change == "script" else "own.py"), "a") as file:
+            file.write("\nx = 1\n")
+    elif change == "package":
+        (passed.home / "site-packages/things-2.0.dist-info").mkdir()
+    elif change == "class":
+        passed.env["KIND"] = "Other"
+    else:
+        next(passed.data.glob("protection/passed-*")).write_text('{"format": 1, "passes": [')
+    assert "earlier run" not in find_place_of_check(passed)
+
+
+def test_a_savepoint_that_fails_to_load_withdraws_the_pass(passed):
+    assert "earlier run" in find_place_of_check(passed, is_killed=True)
+    (passed.home / "site-packages/things.py").write_text("raise ImportError")
+    passed.start("run", "--resume", "train.py").communicate(timeout=scaled(120))
+    assert not list(passed.data.glob("protection/passed-*"))
+
+
 @pytest.mark.parametrize("code", [
     "socket.socket(socket.AF_UNIX).connect('own.sock')",
     "raise RuntimeError('No CUDA GPUs are available')",

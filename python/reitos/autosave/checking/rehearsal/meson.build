@@ -1,6 +1,7 @@
 module_files = files(
   '__init__.py',
   'blame.py',
+  'earlier_passes.py',
   'job.py',
   'loading.py',
   'process.py',
