@@ -11,6 +11,7 @@ import reitos
 from reitos.autosave.records.verification import CLOSE, DIFFERS, NOT_VERIFIED, PENDING, VERIFIED, WORST_FIRST
 from reitos.wording import losses, messages
 from reitos.wording.messages import message
+from reitos.wording.sizes import describe_size
 
 FORMAT = 1
 ATTEMPT_HOURS = 6  # before and after the kill; a set-up may download a data set, or wait for a GPU
@@ -29,14 +30,6 @@ def list_versions() -> dict[str, str]:
         if isinstance(version, str):
             versions[name] = str(version)
     return versions
-
-
-def _describe_size(size: float) -> str:
-    for unit in "KiB", "MiB", "GiB":
-        size /= 1024
-        if size < 1024:
-            break
-    return f"{size:.1f} {unit}"
 
 
 def _describe_seconds(seconds: float) -> str:
@@ -124,7 +117,7 @@ class Report:
         savepoint = self.ranks[0].savepoint
         lines: list[str] = [message("drill-savepoint-cost", where=savepoint["where"],
                                     pause=_describe_seconds(costs["savepoint_pause_s"]),
-                                    size=_describe_size(costs["savepoint_bytes"]))]
+                                    size=describe_size(costs["savepoint_bytes"]))]
         if costs["return_s"] is not None:
             lines.append(message("drill-return-cost", time=_describe_seconds(costs["return_s"])))
         if not savepoint["in_training"]:

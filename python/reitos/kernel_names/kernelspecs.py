@@ -19,7 +19,7 @@ from reitos.doctor import kernel_trial
 from reitos.doctor.child import ProbeError, unwind_with_parent
 from reitos.doctor.kernel_encryption import ENCRYPTION, describe_remedy, lost_encryption
 from reitos.programs import find_program
-from reitos.kernel_names import launcher, setting
+from reitos.kernel_names import launcher, remaining_data, setting
 
 FIELD = "reitos_protection"
 LAUNCHER = "reitos_launcher.py"
@@ -236,7 +236,7 @@ def unprotect(manager: KernelSpecManager, name: str) -> Path:
 
 
 def main() -> None:
-    action, name, checks = sys.argv[1:]
+    action, name, checks, data, mirror = sys.argv[1:]
     unwind_with_parent()
     protects = action == "protect"
     try:
@@ -256,3 +256,5 @@ def main() -> None:
     else:
         text = COVERED if checks else UNCHECKED
         print((text if protects else UNCOVERED).format(name=name, folder=folder))
+    if not protects:
+        print(remaining_data.describe(data, mirror))

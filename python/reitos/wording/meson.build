@@ -3,6 +3,7 @@ wording_files = files(
   'catalogue.py',
   'losses.py',
   'messages.py',
+  'sizes.py',
   'stored_reasons.py',
 )
 foreach f : wording_files

@@ -103,6 +103,20 @@ def test_unprotect_restores_the_kernelspec(user):
     assert file.read_text() == original and os.listdir(file.parent) == ["kernel.json"]
 
 
+def test_unprotect_says_how_much_data_stays(user):
+    install_plain_kernel(user)
+    assert f"There is no saved data in {user.data}." in user("kernelspec", "unprotect").out
+    pack = user.data / "store/packs/1"
+    pack.parent.mkdir(parents=True)
+    pack.write_bytes(os.urandom(3 << 20))
+    os.link(pack, user.data / "linked")
+    (user.data / "elsewhere").symlink_to(PYTHON.parents[1])
+    user.env["REITOS_MIRROR"] = mirror = str(user.home / "mirror")
+    said = user("kernelspec", "unprotect").out
+    assert f"stays in {user.data} (3.0 MiB)" in said and f"The mirror {mirror} keeps" in said
+    assert pack.exists()
+
+
 def edit(file, change):
     spec = json.loads(file.read_text())
     change(spec)

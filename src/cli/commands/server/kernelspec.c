@@ -150,10 +150,10 @@ static int change_protection(const struct cli *c, const char *action, struct err
         return err_wrap(e, "the state of %s cannot be saved", kernel);
     struct paths paths;
     paths_find(&paths, &c->conf);
-    struct python_module module = {
-        .python = paths.python,
-        .name = "reitos.kernel_names.kernelspecs",
-        .args = (const char *[]){action, kernel, checks ? "check" : "", NULL}};
+    struct python_module module = {.python = paths.python,
+                                   .name = "reitos.kernel_names.kernelspecs",
+                                   .args = (const char *[]){action, kernel, checks ? "check" : "",
+                                                            c->conf.data, c->conf.mirror, NULL}};
     int rc = python_module_exec(&module, e);
     paths_free(&paths);
     return rc;
@@ -192,7 +192,7 @@ const struct cli_command cli_kernelspec = {
         "Jupyter client, so that notebooks need no change. In your other environments, this holds "
         "under a Jupyter Server that has REITOS. It first starts the kernel, and fails unless that "
         "saves its state.\n"
-        "unprotect: undoes that.\n"
+        "unprotect: undoes that, and says how much saved data stays.\n"
         "install: adds a separate kernelspec that runs reitos kernel-proxy, and prints its folder.",
     .examples = "reitos kernelspec protect\n"
                 "reitos kernelspec install --prefix ~/venv",
