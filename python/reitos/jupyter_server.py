@@ -26,6 +26,7 @@ from reitos.daemon_client import DaemonUnavailable, Response, request
 from reitos.missed_output.adoption import daemon_id, server_ids
 from reitos.missed_output.server import keep_missed_output
 from reitos.programs import find_program
+from reitos.kernel_names.listing import hide_redundant_kernel
 from reitos.kernel_names.server import ProtectHandler, ReitosNotices, follow_setting, is_unprotected
 
 CONTENTS_EVENTS = "https://events.jupyter.org/jupyter_server/contents_service/v1"
@@ -280,6 +281,7 @@ def _load_jupyter_server_extension(app: ServerApp) -> None:
     ioloop.IOLoop.current().add_callback(
         lambda: app.web_app.settings["contents_manager"].register_pre_save_hook(notices.before_save))
     follow_setting(app)
+    hide_redundant_kernel(app)
     follow_renames(app)
     report_late_sessions(app)
     report_shared_kernels(app)

@@ -1,4 +1,5 @@
-kernel_names_files = files('__init__.py', 'kernelspecs.py', 'launcher.py', 'remaining_data.py', 'server.py', 'setting.py')
+kernel_names_files = files('__init__.py', 'kernelspecs.py', 'launcher.py', 'listing.py', 'remaining_data.py',
+  'server.py', 'setting.py')
 foreach f : kernel_names_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
