@@ -16,11 +16,13 @@ fi
 # shellcheck disable=SC2086  # a list of words
 tools=$(scripts/conda-env.sh toolchain $packages)
 headers=
+set -- "$PWD/build-wheel" "$tools" # the cache, for describe-cache.sh
 for version in $other_pythons; do
     abi=cpython # later versions also have free-threaded builds
     case $version in 3.11.* | 3.12.*) ;; *) abi=cp$(echo "${version%.*}" | tr -d .) ;; esac
     folder=$(scripts/conda-env.sh "headers-$version" --no-deps "python=$version=*_$abi")
     headers=$headers${headers:+,}$folder/include/python${version%.*}
+    set -- "$@" "$folder"
 done
 scripts/blake3.sh
 if [ ! -f build/blake3/c/blake3.h ]; then
@@ -43,10 +45,13 @@ if [ "$(cat build-wheel/.toolchain 2>/dev/null || true)" != "$tools" ]; then
 fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" \
-    --config-settings=build-dir=build-wheel --config-settings=setup-args="-Dpython_headers=$headers" \
-    --config-settings=setup-args=-Dwerror="$werror" --config-settings=setup-args=-Ddebug=false .
+# Without pip, which hides the output from which the progress is read.
+scripts/progress.sh dist "$work/log" python -c '
+import sys, mesonpy
+mesonpy.build_wheel(sys.argv[1], {"build-dir": "build-wheel", "setup-args": sys.argv[2:]})' \
+    "$work" -Dpython_headers="$headers" -Dwerror="$werror" -Ddebug=false
 
+echo "dist: adding the libraries to the wheel"
 wheel unpack --dest "$work/tree" "$work"/*.whl >/dev/null
 python packaging/wheel/bundle.py "$work"/tree/* "$tools" "py3-none-$tag"
 mkdir -p "$work/packed" "$out"
@@ -58,3 +63,4 @@ if ! tr '\n' ' ' <"$work/audit" | grep -qE 'platform +tag: +"manylinux_2_(1[0-9]
     exit 1
 fi
 mv "$work"/packed/*.whl "$out"
+packaging/wheel/describe-cache.sh "$@" "$(realpath build/venv-dist)"
