@@ -1,4 +1,4 @@
-# Builds the packages and tries the wheel. On a tag it releases them; see docs/internals/releasing.md.
+# Builds the packages and tries the wheels. On a tag it releases them; see docs/internals/releasing.md.
 name: Wheels
 
 on:
@@ -13,7 +13,13 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, target: dist} # x86-64: the wheel and the Debian package
+          - {runner: ubuntu-24.04-arm, target: wheel} # aarch64
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     container: debian:12 # the system that the Debian package is for
     steps:
@@ -31,20 +37,21 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make dist
+      - run: make ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
-          name: dist
+          name: dist-${{ matrix.runner }}
           path: dist
           if-no-files-found: error
 
   install:
     needs: build
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 15
     strategy:
       fail-fast: false
       matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
         python: ["3.10", "3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/setup-python@v6
@@ -52,7 +59,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: actions/download-artifact@v5
         with:
-          name: dist
+          name: dist-${{ matrix.runner }}
           path: dist
       - name: Install the wheel and recover a killed kernel
         run: |
@@ -72,7 +79,8 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v5
         with:
-          name: dist
+          pattern: dist-*
+          merge-multiple: true
           path: dist
       - name: Take the release's notes from the changelog
         run: |
@@ -99,7 +107,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v5
         with:
-          name: dist
+          pattern: dist-*
+          merge-multiple: true
           path: dist
       - name: Leave out the Debian package
         run: find dist -type f ! -name '*.whl' -delete

@@ -25,6 +25,17 @@ def test_actionlint_accepts_the_workflows(tmp_path):
     assert 'needs job "x"' in lint(planted).stdout
 
 
+def test_each_architecture_is_built_tried_and_released():
+    jobs = yaml.safe_load((REPO / ".github/workflows/wheels.yml").read_text())["jobs"]
+    builders = [each["runner"] for each in jobs["build"]["strategy"]["matrix"]["include"]]
+    assert builders == jobs["install"]["strategy"]["matrix"]["runner"] == ["ubuntu-24.04", "ubuntu-24.04-arm"]
+    artifacts = {name: next(step["with"] for step in job["steps"] if "-artifact@" in step.get("uses", ""))
+                 for name, job in jobs.items()}
+    assert artifacts["build"]["name"] == artifacts["install"]["name"] == "dist-${{ matrix.runner }}"
+    assert artifacts["release"] == artifacts["publish"] == {"pattern": "dist-*", "merge-multiple": True,
+                                                            "path": "dist"}
+
+
 @pytest.mark.parametrize("name", ["bug", "feature", "gpu-report"])
 def test_issue_form_is_complete(name):
     form = yaml.safe_load((REPO / f".github/ISSUE_TEMPLATE/{name}.yml").read_text())
