@@ -11,7 +11,7 @@ from broker import Broker
 from cuda_double import ML_PYTHON, CudaDouble
 from daemon import BUILD, VENV, Daemon, flags, free_port
 from model_cache import CACHE_VARIABLES
-from simulated_sleep import ENVIRONMENT
+from simulated_sleep import ENVIRONMENT, INTERVAL_VARIABLE
 
 SAVE_RANDOM_GPT2 = """
 import sys, transformers
@@ -58,6 +58,9 @@ class ManualServer(Daemon):
     def provide_broker(self):
         self.broker = Broker(simulated_devices=2, user_limit="gpu=1 gpu-hours=40/7d").start()
         self.env["REITOS_BROKER"] = self.broker.socket
+
+    def provide_short_interval(self):
+        self.env[INTERVAL_VARIABLE] = "10"
 
     def provide_pytorch(self):
         self.env["REITOS_PYTHON"] = str(ML_PYTHON)

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 DEFAULT_INTERVAL = 60
+INTERVAL_VARIABLE = "SIMULATED_INTERVAL"  # for a page that sets a shorter one
 ENVIRONMENT = {"PYTHONPATH": str(Path(__file__).parent), "OMP_NUM_THREADS": "1"}
 elapsed = collections.Counter()  # by `killed_after`, so that a page can have a slow loop and a killed one
 
@@ -31,7 +32,8 @@ def sleep(killed_after, seconds):
     elapsed[killed_after] += seconds
     if killed_after is not None and elapsed[killed_after] >= killed_after:
         autosave_cues.kill_now()
-    autosave_cues.save_if(elapsed[killed_after] >= DEFAULT_INTERVAL, f"save-{killed_after}")
+    interval = int(os.environ.get(INTERVAL_VARIABLE, DEFAULT_INTERVAL))
+    autosave_cues.save_if(elapsed[killed_after] >= interval, f"save-{killed_after}")
 
 
 def sleep_until_interrupt(interrupted_after, seconds):

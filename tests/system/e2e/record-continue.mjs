@@ -10,6 +10,7 @@ import { Lab, press } from './interface.mjs';
 
 const tutorial = readFileSync(join(repo, 'docs/tutorials/first-crash.md'), 'utf8');
 const [setup, typo, , training, , check, mistake] = [...tutorial.matchAll(/```python\n(.*?)\n```/gs)].map(found => found[1]);
+const [, interval] = tutorial.match(/REITOS_STATE_AUTOSAVE=(\d+)/);
 const ENCODE = `import json, sys; from PIL import Image
 paths, durations = zip(*json.load(sys.stdin))
 first, *rest = (Image.open(path).convert("RGB").quantize(128) for path in paths)
@@ -17,7 +18,7 @@ first.save(sys.argv[1], save_all=True, append_images=rest, duration=durations, l
 
 const daemon = new Daemon();
 writeFileSync(join(daemon.root, 'train.ipynb'), notebook(setup, typo, '', '', ''));
-await daemon.start('--preload', '');
+await daemon.start('--preload', '', '--autosave-interval', interval);
 const { page, close } = await startBrowser(daemon, 'lab/tree/train.ipynb');
 const lab = new Lab(page);
 const frames = [];
