@@ -33,6 +33,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_branch,
     &cli_verify,
     &cli_export,
+    &cli_recover,
     &cli_forget,
     &cli_replay,
     &cli_store,

@@ -36,7 +36,8 @@ class Source:
     @property
     def operands(self) -> list[str]:
         """Returns the words that name it in a command."""
-        return [*self.options, "--", self.history or self.path]
+        # A bare name could also mean a notebook in another folder, as it does for `reitos runs`.
+        return [*self.options, "--", self.history or os.path.join(os.getcwd(), self.path)]
 
     @property
     def script(self) -> str | None:

@@ -35,6 +35,7 @@ extern const struct cli_command cli_nodes;
 extern const struct cli_command cli_pack;
 extern const struct cli_command cli_pool;
 extern const struct cli_command cli_ps;
+extern const struct cli_command cli_recover;
 extern const struct cli_command cli_replay;
 extern const struct cli_command cli_run;
 extern const struct cli_command cli_repeat;

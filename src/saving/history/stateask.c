@@ -561,19 +561,27 @@ static void do_history(struct ask *a)
 static void do_cells(struct ask *a)
 {
     json_t *list = json_array();
+    json_int_t damaged = 0;
     for (size_t i = 0; i < a->nrefs; i++) {
         struct version body = {0};
         struct err e = {0};
-        if (!is_listed(a, &a->refs[i]) ||
-            version_get(a->conf.store, &a->refs[i].body, &body, &e) < 0)
+        if (!is_listed(a, &a->refs[i]))
             continue; /* and so is no line that leads over it */
+        if (version_get(a->conf.store, &a->refs[i].body, &body, &e) < 0) {
+            damaged++;
+            continue;
+        }
         json_t *o = describe(a, &a->refs[i], body.record);
         json_object_set(o, "source",
                         json_object_get(json_object_get(body.record, "cell"), "source"));
+        json_object_set(o, "cell_id", json_object_get(body.record, "cell_id"));
+        if (a->refs[i].gap)
+            json_object_set_new(o, "gap", json_true());
         json_array_append_new(list, o);
         version_free(&body);
     }
-    a->answer = json_pack("{s:o}", "versions", list);
+    a->answer =
+        json_pack("{s:s,s:o,s:I}", "lineage", a->lineage, "versions", list, "damaged", damaged);
 }
 
 static void do_sharing(struct ask *a)

@@ -9,7 +9,8 @@
  *   why       {name, version}  -> the version whose cell changed a name last
  *   history   {version, limit} -> {versions}: it and its ancestors, each with its cell and the
  *                                 names that it read, wrote, changed, removed, left missing
- *   cells                      -> {versions}: all, with the source of their cells
+ *   cells                      -> {lineage, versions, damaged}: all that can be read, with the
+ *                                 `source` and `cell_id` of their cells; the number of the others
  *   sharing   {version, names} -> {names}: all that share objects with these
  *   verify    {version}        -> {names, missing: [{name, reason}]}: everything is read
  *   whole     {version}        -> {whole}: whether the store or its mirror has all its chunks

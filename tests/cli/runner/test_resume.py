@@ -192,7 +192,7 @@ def test_missing_variables_are_reported_on_later_resumes(cli):
         said = cli("run", "m.ipynb", "--resume", rc=1).err
         assert f"after cell {behind}" in said and said.count("not restored: ") == 1
         assert "not restored: g (generator)" in said and "delete m.out.ipynb" in said
-    assert "stores its versions under m.out.ipynb" in cli("log", "m.ipynb", rc=1).err
+    assert f"saved for {cli.work}/m.out.ipynb" in cli("log", "m.ipynb").err
     (cli.work / "m.out.ipynb").unlink()
     cli("run", "m.ipynb", "--resume")
 

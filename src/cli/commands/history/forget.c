@@ -57,7 +57,7 @@ static int run_forget(struct cli *c, struct err *e)
     json_t *q =
         json_pack("{s:s,s:s,s:b,s:b}", "what", "forget", is_version(what) ? "version" : "name",
                   what, "sources", cli_given(c, "sources"), "force", cli_given(c, "force"));
-    int rc = versions_ask(c, of, q, 1, &answer, e);
+    int rc = versions_ask(c, of, q, VERSIONS_WRITES_STORE | VERSIONS_EXACT_NAME, &answer, e);
     if (rc < 0)
         return rc;
     if (c->json)

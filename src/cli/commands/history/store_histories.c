@@ -131,8 +131,8 @@ int store_histories_delete(const struct cli *c, struct err *e)
     if (c->noperands != 2 || !*c->operands[1])
         return err_set(e, ERR_INVALID, "delete needs a notebook or an ID; see reitos store du");
     disk_reserve_use(c->conf.data);
-    int rc = versions_ask(c, c->operands[1], json_pack("{s:s,s:i}", "what", "log", "limit", 1), 0,
-                          &log, e);
+    int rc = versions_ask(c, c->operands[1], json_pack("{s:s,s:i}", "what", "log", "limit", 1),
+                          VERSIONS_EXACT_NAME, &log, e);
     if (rc >= 0)
         rc = delete_lineage(c, json_get_str(log, "lineage", ""), &answer, e);
     if (rc < 0)

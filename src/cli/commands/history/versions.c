@@ -10,8 +10,8 @@
 #include "base/alloc.h"
 #include "base/formats/shell_word.h"
 #include "base/io/loop.h"
+#include "cli/commands/history/listed_history.h"
 #include "cli/commands/history/stored.h"
-#include "cli/commands/runs/runs.h"
 #include "cli/core/api.h"
 #include "cli/core/ask.h"
 #include "cli/core/cluster_api.h"
@@ -150,27 +150,13 @@ static void find_lineage(struct reader *r, const struct cli *c, const char *of)
     lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
 }
 
-static void on_output(void *arg, const struct err *e, const char *lineage, uint64_t at)
-{
-    (void)lineage, (void)at;
-    *(int *)arg = !e;
-}
-
 /* Says where else to look. */
 static int explain(struct reader *r, const char *of, struct err *e)
 {
-    int found = 0, stem = (int)strlen(of) - 6;
     if (!versions_is_notebook(of))
         return err_set(
             e, ERR_NOT_FOUND,
             "%s: not a notebook or a kernel with saved versions; reitos ps lists kernels", of);
-    autofree char *out = xasprintf("%.*s.out.ipynb", (int)strlen(r->at.file) - 6, r->at.file);
-    lineage_of_notebook(r->lineages, out, on_output, &found);
-    uv_run(&r->loop, UV_RUN_DEFAULT);
-    if (found)
-        return err_set(e, ERR_NOT_FOUND,
-                       "%s: no saved versions; reitos run stores its versions under %.*s.out.ipynb",
-                       of, stem, of);
     if (r->at.root && !r->at.path && access(of, F_OK) < 0)
         return err_set(e, ERR_NOT_FOUND, "%s is not in the served folder, %s", of, r->at.root);
     return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", of);
@@ -321,51 +307,71 @@ static int take_version(json_t *question, const char *version, struct err *e)
     return 0;
 }
 
-int versions_ask(const struct cli *c, const char *of, json_t *question, int erases, json_t **ret,
+/* Asks about the history that a file, a kernel or an ID has. `question` is borrowed. */
+static int ask_directly(const struct cli *c, const char *of, json_t *question, int flags,
+                        json_t **ret, struct err *e)
+{
+    autofree char *node = cluster_local_node(c);
+    if (node)
+        return cluster_query_versions(c, of, question, ret, e);
+    if (flags & VERSIONS_WRITES_STORE)
+        return ask_data_folder(c, of, json_incref(question), 1, ret, e);
+    return ask_and_confirm_damage(c, of, json_incref(question), ret, e);
+}
+
+/* Asks about the run that `reitos runs` knows as `name`. `e` is as for listed_history_find(). */
+static int ask_listed(const struct cli *c, const char *name, json_t *question, int flags,
+                      json_t **ret, struct err *e)
+{
+    autojson json_t *run = NULL;
+    int rc = listed_history_find(c, name, flags & VERSIONS_EXACT_NAME, &run, e);
+    if (rc < 0)
+        return rc;
+    if (!(flags & VERSIONS_QUIET))
+        listed_history_announce(run);
+    const char *lineage = json_get_str(run, "lineage", "");
+    autofree char *node = cluster_local_node(c);
+    if (!node)
+        return ask_directly(c, lineage, question, flags, ret, e);
+    autofree char *route = xasprintf("reitos/api/versions?lineage=%s", lineage);
+    return api_call(c, "POST", route, question, ret, e);
+}
+
+/* An ID names one history, and not the whole run that this belongs to. */
+static bool is_id(const char *name)
+{
+    return !name[strspn(name, "0123456789abcdef-")];
+}
+
+/* Tells a name without a history from a history that lacks the version or variable asked for. */
+static bool has_own_history(const struct cli *c, const char *name)
+{
+    autojson json_t *question = json_pack("{s:s,s:i}", "what", "log", "limit", 0), *log = NULL;
+    struct err why = {0};
+    return ask_directly(c, name, question, 0, &log, &why) != ERR_NOT_FOUND;
+}
+
+int versions_ask(const struct cli *c, const char *of, json_t *question, int flags, json_t **ret,
                  struct err *e)
 {
+    autojson json_t *owned = question;
     size_t length = access(of, F_OK) < 0 ? version_notebook_length(of) : 0;
-    if (length && take_version(question, of + length + 1, e) < 0) {
-        json_decref(question);
+    if (length && take_version(owned, of + length + 1, e) < 0)
         return ERR_INVALID;
-    }
-    autofree char *node = cluster_local_node(c), *notebook = xstrndup(of, length);
+    autofree char *node = cluster_local_node(c), *name = xstrndup(of, length ? length : strlen(of));
     struct served here;
     served_find(c, "any.ipynb", &here); /* other notebooks are relative to the current folder */
-    json_object_set_new(question, "beside", json_string(node ? here.path : here.file));
+    json_object_set_new(owned, "beside", json_string(node ? here.path : here.file));
     served_free(&here);
-    of = length ? notebook : of;
-    if (!node)
-        return erases ? ask_data_folder(c, of, question, erases, ret, e)
-                      : ask_and_confirm_damage(c, of, question, ret, e);
-    int rc = cluster_query_versions(c, of, question, ret, e);
-    json_decref(question);
-    return rc;
+    int rc = ask_directly(c, name, owned, flags, ret, e);
+    if (rc != ERR_NOT_FOUND || is_id(name) || has_own_history(c, name))
+        return rc;
+    return ask_listed(c, name, owned, flags, ret, e);
 }
 
-/* Returns false for a notebook or an ID, which name one history and not its whole run. */
-static bool may_name_run(const char *name)
-{
-    return !versions_is_notebook(name) && name[strspn(name, "0123456789abcdef-")];
-}
-
-/* What is no notebook, kernel or run file may be a script, or another name of a run. */
 static int ask(const struct cli *c, json_t *question, json_t **ret, struct err *e)
 {
-    autojson json_t *copy = json_deep_copy(question), *run = NULL;
-    const char *name = c->operands[0];
-    struct err why = {0};
-    int rc = versions_ask(c, name, question, 0, ret, e);
-    if (rc != ERR_NOT_FOUND || !may_name_run(name))
-        return rc;
-    int found = runs_find(c, name, &run, &why);
-    if (found == ERR_INVALID)
-        return err_set(e, found, "%s", why.msg);
-    if (found < 0)
-        return rc;
-    if (!json_get_int(run, "versions", 0))
-        return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", name);
-    return versions_ask(c, json_get_str(run, "lineage", ""), STEAL(copy), 0, ret, e);
+    return versions_ask(c, c->operands[0], question, 0, ret, e);
 }
 
 /* ---- tables ---- */
@@ -573,7 +579,8 @@ static int flush_saves(const struct cli *c, struct err *e)
     struct err why = {0};
     if (api_daemon(c, &daemon, &why) < 0)
         return 0; /* saves are deferred only under a daemon */
-    return versions_ask(c, c->operands[0], json_pack("{s:s}", "what", "flush"), 1, &answer, e);
+    return versions_ask(c, c->operands[0], json_pack("{s:s}", "what", "flush"),
+                        VERSIONS_WRITES_STORE | VERSIONS_QUIET, &answer, e);
 }
 
 static int name_version(struct cli *c, const char *what, struct err *e)

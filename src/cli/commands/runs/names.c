@@ -155,13 +155,14 @@ int runs_choose(struct runs_source *s, const char *name, bool is_strict, json_t 
     return 0;
 }
 
-int runs_find(const struct cli *c, const char *name, json_t **ret, struct err *e)
+static int find_run(const struct cli *c, const char *name, bool is_strict, json_t **ret,
+                    struct err *e)
 {
     autoruns struct runs_source source;
     autojson json_t *row = NULL;
     const struct run *run;
     int rc = runs_source_open(c, &source, e);
-    if (rc < 0 || (rc = runs_choose(&source, name, false, &row, e)) < 0)
+    if (rc < 0 || (rc = runs_choose(&source, name, is_strict, &row, e)) < 0)
         return rc;
     const char *id = json_get_str(row, "id", "");
     autofree char *route = xasprintf(RUNS_ROUTE "/%s", id);
@@ -171,4 +172,14 @@ int runs_find(const struct cli *c, const char *name, json_t **ret, struct err *e
     if (rc >= 0)
         *ret = run_table_describe(&source.table, run);
     return rc;
+}
+
+int runs_find(const struct cli *c, const char *name, json_t **ret, struct err *e)
+{
+    return find_run(c, name, false, ret, e);
+}
+
+int runs_find_only(const struct cli *c, const char *name, json_t **ret, struct err *e)
+{
+    return find_run(c, name, true, ret, e);
 }

@@ -36,6 +36,8 @@ int runs_choose(struct runs_source *s, const char *name, bool is_strict, json_t 
                 struct err *e) WARN_UNUSED;
 /* The same with a source of its own, and with the run's savepoints and command. */
 int runs_find(const struct cli *c, const char *name, json_t **ret, struct err *e) WARN_UNUSED;
+/* The same as runs_find(), but strict: no other run may fit. */
+int runs_find_only(const struct cli *c, const char *name, json_t **ret, struct err *e) WARN_UNUSED;
 
 /* ---- text.c ---- */
 
