@@ -12,8 +12,8 @@
 
 static const char exit_codes[] =
     "0 success; 1 failure (cell error, kernel crash, write error, unknown kernel); 2 invalid "
-    "option, notebook, kernelspec or configuration; 3 service unavailable or timed out; 130 and "
-    "143 stopped by SIGINT and SIGTERM.";
+    "option, notebook, kernelspec or configuration, or a plan that needs an answer; 3 service "
+    "unavailable or timed out; 75 the run was paused; 130 and 143 stopped by SIGINT and SIGTERM.";
 
 static void pad(struct buf *b, size_t from, int column)
 {

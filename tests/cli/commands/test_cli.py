@@ -13,7 +13,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
-from cli import Cli, code, markdown, text_of
+from cli import REPO, Cli, code, markdown, text_of
 from waiting import DEADLINE, UNTIL_INTERRUPTED, wait_until
 
 
@@ -387,6 +387,15 @@ def test_help_opens_with_the_common_commands(cli):
     _, common, example, *_ = cli("--help").out.split("\n\n")
     assert re.findall(r"^  reitos (\w+)", common, re.M) == ["kernelspec", "run", "doctor"]
     assert "$ reitos run train.py --resume" in example
+
+
+def test_help_and_manual_list_the_same_exit_codes(cli):
+    in_help = " ".join(cli("--help").out.partition("Exit codes:")[2].split())
+    in_manual = (REPO / "docs/reference/cli.md").read_text().partition("## Exit status")[2]
+    statuses = " ".join(re.findall(r"^\| ([\d, ]+) \|", in_manual, re.M))
+    expected = ["0", "1", "2", "3", "75", "130", "143"]
+    assert re.findall(r"\d+", in_help) == re.findall(r"\d+", statuses) == expected
+    assert "needs an answer" in in_help and "needs an answer" in in_manual
 
 
 def test_help_man_completion(cli):
