@@ -166,11 +166,7 @@ def many(server, n, workers=8):
     seconds = time.perf_counter() - begin
     settle(3)
     pids = server.server_pids()
-    before = cpu_ns(pids)
-    settle(10)
-    idle_cpu = (cpu_ns(pids) - before) / 1e9 / 10
-    out = {"kernels": n, "seconds": seconds, "server MiB": pss(pids) / MIB,
-           "server CPU while idle, %": idle_cpu * 100, "descriptors": descriptors(pids)}
+    out = {"kernels": n, "seconds": seconds, "server MiB": pss(pids) / MIB, "descriptors": descriptors(pids)}
     for i, (kid, channels) in enumerate(opened):
         assert channels.execute(f"{i} + 1").value == str(i + 1)
         channels.close()
@@ -269,7 +265,7 @@ def table(r):
     opened = r["many"]
     lines += ["", f"Starting {opened['kernels']} kernels, eight at a time, takes "
               f"{opened['seconds']:.0f} s (one run). With all of them idle, the server uses "
-              f"{opened['server MiB']:.0f} MiB and {opened['server CPU while idle, %']:.2f}% of a core.",
+              f"{opened['server MiB']:.0f} MiB.",
               "", format_machine(r["machine"], r["machine"]["command"])]
     return "\n".join(lines)
 

@@ -34,7 +34,8 @@ def write_docstring_notebooks(folder):
             docstrings = sorted(worker.find().values())
         random.Random(0).shuffle(docstrings)
         cells = [statement for statements in docstrings for statement in statements][:CELLS]
-        notebook_runs.write_notebook(folder / f"{name}.ipynb", [library.prelude, *cells])
+        seed = "\ntorch.manual_seed(0);" if name == "torch" else ""  # the runs seed only Python and NumPy
+        notebook_runs.write_notebook(folder / f"{name}.ipynb", [library.prelude + seed, *cells])
 
 
 def measure(server, path, args):
