@@ -73,6 +73,7 @@ int kproc_on_gpu(pid_t pid);
  * It also leaves out the snapshot of a background save (reitos_state/sender.h), so that saving
  * cannot take a kernel beyond a limit. */
 uint64_t kproc_memory(pid_t pid, int exactly);
+uint64_t kproc_own_memory(pid_t pid); /* likewise, without descendants and not exactly */
 
 /* "killed by signal 9 (SIGKILL)", "exit code 1", "out of memory". Returns `out`. */
 #define KPROC_CAUSE_MAX 80

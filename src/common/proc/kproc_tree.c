@@ -134,6 +134,13 @@ uint64_t kproc_memory(pid_t pid, int exactly)
     return m.bytes;
 }
 
+uint64_t kproc_own_memory(pid_t pid)
+{
+    struct memory m = {0};
+    add_memory(&m, pid, pid, 0);
+    return m.bytes;
+}
+
 static void signal_one(void *arg, pid_t pid, pid_t thread, int depth)
 {
     if (depth && thread == pid)

@@ -24,6 +24,9 @@
 #define SURVEY_EVERY_US 10000 /* Linux counts the CPU time of children in such ticks */
 #define GPUS_EVERY_US 100000  /* their counters advance no more often */
 #define NAME_MAX_BYTES 1024
+#define DORMANT_CPU_US 20000       /* since its last survey; heartbeats take less */
+#define DORMANT_SURVEY_US 60000000 /* finds a child that it has started with that little */
+#define IDLE_GRID_US 1000000       /* idle processes share the thread's wake-ups */
 
 struct event {
     struct list link;
@@ -41,6 +44,7 @@ struct track {
     struct driver_watch driver;
     struct tally tally;
     int64_t own_us, surveyed_us, watched_us;
+    int64_t surveyed_own_us; /* the root's CPU time at the last survey */
     enum sampler_gpus gpus;
     pid_t leased;
     int64_t leased_us; /* the CPU time of that process and its descendants, unless it is the root */
@@ -106,14 +110,26 @@ static int64_t take_leased_us(struct track *t, int64_t own_us, int64_t children_
     return MIN(children_us, MAX(0, t->leased_us - before_us));
 }
 
+/* Whether a survey of /proc can wait, because the process is alone and has hardly run. */
+static bool is_dormant(const struct track *t, int64_t now_us, int64_t own_total_us)
+{
+    if (t->tally.activity.run || t->tree.count != 1 || t->driver.user)
+        return false;
+    if (own_total_us < t->surveyed_own_us) /* it is gone */
+        return false;
+    return own_total_us - t->surveyed_own_us < DORMANT_CPU_US &&
+           now_us - t->surveyed_us < DORMANT_SURVEY_US;
+}
+
 /* Returns false if the process is gone. */
-static bool sample(struct track *t, int64_t now_us, int64_t own_total_us)
+static bool sample(struct track *t, int64_t now_us, int64_t own_total_us, bool surveys)
 {
     int64_t children_us = 0;
     double gigabytes = t->tree.gigabytes;
-    if (now_us - t->surveyed_us >= SURVEY_EVERY_US) {
+    if (surveys && now_us - t->surveyed_us >= SURVEY_EVERY_US) {
         children_us = tree_meter_survey(&t->tree);
         t->surveyed_us = now_us;
+        t->surveyed_own_us = MAX(0, own_total_us);
     }
     bool is_there = children_us >= 0;
     children_us = MAX(0, children_us);
@@ -261,7 +277,7 @@ static void apply_event(struct sampler *s, struct event *event)
         return;
     if (!t)
         t = add_track(s, event);
-    sample(t, event->now_us, event->own_us);
+    sample(t, event->now_us, event->own_us, true);
     watch_driver(t);
     read_gpus(s);
     if (event->has_exited) {
@@ -284,15 +300,20 @@ static int64_t sample_tracks(struct sampler *s, int64_t now_us, bool all)
     {
         struct track *t = container_of(it, struct track, link);
         if (all || tally_next_sample_us(&t->tally) <= now_us) {
-            if (!sample(t, now_us, proc_own_cpu_us(t->tree.root))) {
+            int64_t own_us = proc_own_cpu_us(t->tree.root);
+            bool surveys = all || !is_dormant(t, now_us, own_us);
+            if (!sample(t, now_us, own_us, surveys)) {
                 remove_track(t);
                 continue;
             }
-            watch_driver(t);
-            read_gpus(s);
+            if (surveys) {
+                watch_driver(t);
+                read_gpus(s);
+            }
             tally_write_if_due(&t->tally);
         }
-        next_us = MIN(next_us, tally_next_sample_us(&t->tally));
+        int64_t due_us = tally_next_sample_us(&t->tally);
+        next_us = MIN(next_us, t->tally.activity.run ? due_us : roundup(due_us, IDLE_GRID_US));
     }
     if (!needs_driver(s))
         gpu_meter_close(STEAL(s->gpus));

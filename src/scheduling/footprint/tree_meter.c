@@ -82,7 +82,7 @@ static double read_anonymous(pid_t pid)
 static double measure_memory(struct tree_meter *m)
 {
     if (m->count < 2)
-        return (double)kproc_memory(m->root, false);
+        return (double)kproc_own_memory(m->root);
     int64_t now = sys.mono_us();
     double own = read_anonymous(m->root);
     if (now >= m->extra_due_us) {
