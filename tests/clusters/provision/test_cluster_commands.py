@@ -71,6 +71,12 @@ def test_commands_reach_a_kernel_on_another_node(pair):
     wait_until(lambda: not query(other, "ps"), "the kernel to stop")
     assert "answer = 42" in reitos(other, "log", NOTEBOOK).stdout
 
+    history = query(other, "log", NOTEBOOK)["lineage"][:8]
+    notebook.server.api("DELETE", f"api/contents/{NOTEBOOK}", expect=204)
+    for name, file in (NOTEBOOK, "by-name.ipynb"), (history, "by-id.ipynb"):
+        reitos(other, "recover", name, file)
+        assert json.loads(Path(other.root, file).read_text())["cells"][0]["source"] == ["answer = 42"]
+
 
 @pytest.mark.parametrize("count", [120, pytest.param(2400, marks=pytest.mark.extended)])
 def test_usage_adds_up_all_nodes(pair, count):

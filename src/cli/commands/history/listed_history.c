@@ -32,6 +32,20 @@ static bool is_notebook_at(const struct cli *c, const char *name, const json_t *
     return has_path && is_notebook(run);
 }
 
+static bool is_id(const char *name)
+{
+    return !name[strspn(name, "0123456789abcdef-")];
+}
+
+static bool is_accepted(const struct cli *c, const char *name, bool is_exact, const json_t *run)
+{
+    if (is_id(name)) /* it names one history, and not any of those that the run has */
+        return !strncmp(json_get_str(run, "lineage", ""), name, strlen(name));
+    if (is_namesake(name, run))
+        return false;
+    return !is_exact || is_notebook_at(c, name, run);
+}
+
 static int add_to_error(struct err *e, int code, const char *addition)
 {
     autofree char *cause = xstrdup(e->msg), *clean = terminal_text_clean(addition);
@@ -54,7 +68,7 @@ int listed_history_find(const struct cli *c, const char *name, bool is_exact, js
         return err_set(e, rc, "%s", why.msg);
     if (!json_get_int(run, "versions", 0))
         return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", name);
-    if (is_namesake(name, run) || (is_exact && !is_notebook_at(c, name, run))) {
+    if (!is_accepted(c, name, is_exact, run)) {
         autofree char *hint =
             xasprintf("for the history that was saved for %.200s, give its ID, %.8s",
                       json_get_str(run, "path", ""), json_get_str(run, "lineage", ""));

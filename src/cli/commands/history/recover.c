@@ -10,6 +10,7 @@
 #include "base/formats/shell_word.h"
 #include "cli/commands/history/recovered_cells.h"
 #include "cli/commands/history/versions.h"
+#include "cli/core/cluster_api.h"
 #include "wire/nb.h"
 
 static int fill(int fd, const struct buf *text, struct err *e)
@@ -58,14 +59,16 @@ static void warn_of_missing_versions(const json_t *answer)
                 damaged);
 }
 
-static void report(const char *name, const char *path, size_t count, const json_t *answer)
+static void report(const struct cli *c, const char *path, size_t count, const json_t *answer)
 {
+    const char *name = c->operands[0];
+    autofree char *node = cluster_local_node(c); /* a cluster cannot attach histories */
     autofree char *word = shell_word("%s", path);
     const char *lineage = json_get_str(answer, "lineage", NULL);
     bool has_own_file = name != path && access(name, F_OK) == 0;
     printf("Wrote %zu cell%s to %s. Markdown, outputs and code that never ran are not saved.\n",
            count, count == 1 ? "" : "s", word);
-    if (lineage && !has_own_file)
+    if (lineage && !has_own_file && !node)
         printf("To give it the saved variables too, run: reitos store attach %.8s %s\n", lineage,
                word);
 }
@@ -85,7 +88,7 @@ static int run_recover(struct cli *c, struct err *e)
         return err_set(e, ERR_NOT_FOUND, "%s: its versions hold no cells", name);
     rc = create_notebook(path, cells, e);
     if (rc >= 0)
-        report(name, path, json_array_size(cells), answer);
+        report(c, path, json_array_size(cells), answer);
     return rc;
 }
 

@@ -337,12 +337,6 @@ static int ask_listed(const struct cli *c, const char *name, json_t *question, i
     return api_call(c, "POST", route, question, ret, e);
 }
 
-/* An ID names one history, and not the whole run that this belongs to. */
-static bool is_id(const char *name)
-{
-    return !name[strspn(name, "0123456789abcdef-")];
-}
-
 /* Tells a name without a history from a history that lacks the version or variable asked for. */
 static bool has_own_history(const struct cli *c, const char *name)
 {
@@ -364,7 +358,7 @@ int versions_ask(const struct cli *c, const char *of, json_t *question, int flag
     json_object_set_new(owned, "beside", json_string(node ? here.path : here.file));
     served_free(&here);
     int rc = ask_directly(c, name, owned, flags, ret, e);
-    if (rc != ERR_NOT_FOUND || is_id(name) || has_own_history(c, name))
+    if (rc != ERR_NOT_FOUND || has_own_history(c, name))
         return rc;
     return ask_listed(c, name, owned, flags, ret, e);
 }
