@@ -15,6 +15,7 @@ from typing import Any
 
 from reitos.state.common.reflection import MRO, class_name, is_a, lookup
 from reitos.state.common.saved_as import AS_REDUCE, How
+from reitos.state.common.restored import RUNNING_CELL, variable_of
 from reitos.state.objects import attributes, compressed_logs, substitutes
 
 # The objects of these modules belong to one process: descriptors, locks, threads and what coordinates them.
@@ -157,6 +158,8 @@ def is_described_by(how: How) -> bool:
 
 def gap(path: str, why: str, kind: str) -> substitutes.Lost:
     """Returns the placeholder of a gap. `kind` is the full name of the object's class."""
+    if variable_of(path) == RUNNING_CELL:  # whoever takes the local variables names it
+        return substitutes.Lost(substitutes.IN_FRAMES, why)
     return substitutes.restore_lost(path, why)
 
 
