@@ -348,6 +348,7 @@ class Autosaver:
             self._transcript.end()
         if cell is not None:
             cell.close()
+            cell.protection.warnings.end(has_finished=succeeded and not self.savepoints.has_stopped_early)
             if self.observer:
                 self.observer.on_cell_end()
             self._constants.clear()

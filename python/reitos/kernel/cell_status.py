@@ -1,8 +1,8 @@
 """Publishes the status of a kernel's long cells, or of a whole batch notebook (docs/internals/run-status.md).
 
-A short cell costs no system call: a cell is published once it has lasted from one tick to the next, has taken a
-savepoint, or has continued from one. The ticks stop while an interactive kernel is idle. A batch notebook is
-published from its first cell on, and its runner writes how it has ended.
+A short interactive cell costs no system call: it is published once it has lasted from one tick to the next, has
+taken a savepoint, or has continued from one. The ticks stop while such a kernel is idle. A batch notebook is
+published from its first cell on and after each cell, and its runner writes how it has ended.
 """
 
 from __future__ import annotations
@@ -48,11 +48,17 @@ class CellStatus:
             if self._publisher is None:
                 fields = {"kind": "kernel", "kernel": keeper.kernel, "execution": cell.execution.key,
                           **(self._batch or {})}
-                self._publisher = Publisher(keeper.files, keeper.notices, fields,
-                                            self._transcript.peek_last_line, PauseAnswer())
+                self._publisher = Publisher(keeper.files, keeper.notices, fields, self._read_last_line,
+                                            PauseAnswer())
                 self._publisher.can_save = lambda: bool(keeper.interval) and not keeper.is_off
             self._publisher.cell = cell
             return self._publisher
+
+    def _read_last_line(self) -> str:
+        """Returns the last line of output. At a cell's end, it flushes the streams first. For any thread."""
+        if self._cell is None and threading.current_thread() is threading.main_thread():
+            return self._transcript.last_line()
+        return self._transcript.peek_last_line()
 
     def _publish(self) -> None:
         if publisher := self._follow():
@@ -116,7 +122,7 @@ class CellStatus:
             publisher.end(state)
         elif error is not None:
             publisher.publish()
-        elif was_followed:
+        else:
             publisher.publish(position=None)
         publisher.cell = None
         if was_followed:

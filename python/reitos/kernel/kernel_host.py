@@ -159,3 +159,7 @@ class KernelHost(Host):
     def show_in(self, request: Request, notice: Notice, metadata: dict[str, Any] | None = None) -> None:
         kernel = self.app.kernel
         kernel.session.send(kernel.iopub_socket, "display_data", notice.content(), request, metadata=metadata)
+
+    def update_in(self, request: Request, notice: Notice) -> None:
+        kernel = self.app.kernel
+        kernel.session.send(kernel.iopub_socket, "update_display_data", notice.content(), request)

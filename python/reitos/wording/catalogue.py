@@ -50,6 +50,7 @@ TEXTS = {
     "cell-set-up-raised": "the set-up raised {error}",
     "cell-starts-over": "This cell starts over, although it can continue at {savepoint}. To do that instead, interrupt it and run {command}.",
     "cell-stopped": "This cell did not finish. Run {command} to resume it at {savepoint}. You can correct its code first.",
+    "cell-was-unprotected": "This cell was not protected when it stopped, because {why}.",
     "cells-not-replayed": "It cannot run again ({why}), so what it made from the old values cannot be updated. To apply the change, first run the cells that use those values.",
     "change-failed": "the change to {name} failed ({why})",
     "change-not-in-effect": "the changes to {names} did not reach the running code",

@@ -1,6 +1,7 @@
 module_files = files(
   '__init__.py',
   'protection.py',
+  'run_warnings.py',
 )
 foreach f : module_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

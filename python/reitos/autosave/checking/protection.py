@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 from reitos import _state
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.checking.rehearsal.rehearsals import Rehearsals
+from reitos.autosave.checking.run_warnings import RunWarnings
 from reitos.autosave.frames import call_stack
 from reitos.autosave.records import verdict, ways
 from reitos.autosave.records.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
@@ -42,7 +43,6 @@ if TYPE_CHECKING:
 
 SWITCH = "REITOS_PROTECTION_CHECKS"
 OVERDUE_INTERVALS = 2
-NOTICES_MAX = 8
 # A run with these causes keeps its verdict, because its next savepoint follows the running iteration.
 LONG_ITERATION_CODES = {"iteration-not-ended", "ranks-not-aligned"}
 # The run is in one long step. Which of these describes it changes from moment to moment.
@@ -85,7 +85,7 @@ class Protection:
         self._execution = cell.execution
         self._queue = queue
         self._saver = saver
-        self._request = cell.host.request()
+        self.warnings = RunWarnings(cell.host)
         self.rehearsals = Rehearsals(cell, queue, saver)
         self.list_programs: Callable[[], list[str]] = list  # the keys of the runs in the cell's `!command`
         self._started = time.monotonic()
@@ -94,8 +94,7 @@ class Protection:
         self._has_stopped_saving = False
         self._of_children: list[Verdict] = []
         self._stored: Verdict | None = None
-        self._topics: set[str] = set()  # that have had their notice
-        self._has_warned_of_gap = False
+        self._gap_topics: set[str] = set()  # of the warnings that a savepoint is missing
         self._had_gaps = False  # at the last savepoint
         self._is_closed = False
 
@@ -107,10 +106,11 @@ class Protection:
         self._cause = caveat
         self._review_way()
         self._update()
+        self.warnings.withdraw(list(self._gap_topics))
         if caveat and continue_options.INEXACT not in continue_options.chosen():
-            self._warn_once("caveat", message("savepoints-need-consent", why=caveat))
-        elif self._has_warned_of_gap and self._cell.host.is_script and is_enabled():
-            self._warn_once("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
+            self.warnings.show("caveat", message("savepoints-need-consent", why=caveat), caveat)
+        elif self._gap_topics and self._cell.host.is_script and is_enabled():
+            self.warnings.show("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
 
     def _review_way(self) -> None:
         """Makes the verdict say that the run would be rebuilt, for as long as its savepoints have gaps."""
@@ -122,7 +122,7 @@ class Protection:
                 why = message("gaps-named", why=why, names=abridged(list(gaps.names)))
             execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, gaps.cells), rebuilds=True)
             if not self._cell.rebuilding.reason:
-                self._warn_once("gaps", execution.loaded.describe())
+                self.warnings.show("gaps", execution.loaded.describe())
         elif why and code_of(why) in DISTRUST_CODES:
             why = ways.name_cells(why, self._cell.rebuilding.cells)
             execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
@@ -158,7 +158,7 @@ class Protection:
         """Records that a notebook's cell, whose savepoint does not load, can be rebuilt instead."""
         self._execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
         self._update()
-        self._warn_once("rebuildable", self._execution.loaded.describe())
+        self.warnings.show("rebuildable", self._execution.loaded.describe())
 
     def on_failed_continuation(self, why: str) -> None:
         """Withdraws the offer of the savepoint from which the run was to continue."""
@@ -189,8 +189,8 @@ class Protection:
             notice = message("savepoints-inexact", why=why)
         else:
             notice = message("savepoints-lacking", why=why)
-        self._has_warned_of_gap = True
-        self._warn_once(topic_of(why), losses.join([notice, verdict.advise(why)], " "))
+        self._gap_topics.add(topic_of(why))
+        self.warnings.show(topic_of(why), losses.join([notice, verdict.advise(why)], " "), why)
 
     def stop_saving(self, why: str) -> None:
         """Records that the run takes no more savepoints. The caller tells the user."""
@@ -200,12 +200,7 @@ class Protection:
 
     def note_reported(self, why: str) -> None:
         """Records that the caller tells the user of this obstacle, so that it gets no second notice."""
-        self._topics.add(topic_of(why))
-
-    def _warn_once(self, topic: str, notice: str) -> None:
-        if topic not in self._topics and len(self._topics) < NOTICES_MAX:
-            self._topics.add(topic)
-            self._cell.notices.warn_in(self._request, notice)
+        self.warnings.mute(topic_of(why))
 
     def _is_overdue(self) -> bool:
         schedule = self._cell.schedule
@@ -287,9 +282,9 @@ class Protection:
         self._update()
         if not outcome.is_protected:
             notice = message("check-failed", why=outcome.why, advice=verdict.advise(outcome.why))
-            self._warn_once(topic_of(outcome.why), notice)
+            self.warnings.show(topic_of(outcome.why), notice, message("restoring-fails", why=outcome.why))
         elif had_failed or (outcome.state == UNCHECKED and self._cell.host.is_script):
-            self._warn_once(outcome.state, outcome.describe())
+            self.warnings.show(outcome.state, outcome.describe())
 
     # ---- the verdict ----
 

@@ -31,6 +31,7 @@ from dataclasses import dataclass, replace
 
 from reitos import _state
 from reitos.autosave import service
+from reitos.autosave.checking.run_warnings import RunWarnings
 from reitos.autosave.frames.position import RepeatedCommand
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.ipython_api import UsageError
@@ -186,6 +187,7 @@ class Command:
         self._at_interrupt: bytes | None = None  # their last savepoint at an interrupt
         self._has_had_time_to_exit = False  # after the savepoint that the interrupt has caused
         self._notices_read = 0
+        self._warnings = RunWarnings(cell.host)
         self._refusal = ""
         self._has_stopped_early = False  # a run has said so, as one does that handles SIGTERM
         self._parsed = command_line.parse(repeat.line) or ParsedLine("", continuation=repeat.line)
@@ -317,8 +319,11 @@ class Command:
             elif code == "run-refused":
                 self._refusal = text
             elif text:
-                self._cell.notices.show(message("command-notice", program=self._repeat.title, text=text),
-                                        loud=code not in in_cell.ROUTINE_CODES)
+                notice = message("command-notice", program=self._repeat.title, text=text)
+                if code in in_cell.PROTECTION_CODES:
+                    self._warnings.show(notice, notice)
+                else:
+                    self._cell.notices.show(notice, loud=code not in in_cell.ROUTINE_CODES)
 
     def interrupt(self) -> bool:
         """Signals the command as its terminal would, and returns True, if it has unfinished runs."""
@@ -361,6 +366,7 @@ class Command:
         has_saved = self._has_savepoint or bool(in_cell.read_savepoint(attempt))
         # os._exit(0) leaves a run file too.
         has_succeeded = code == 0 and self._parsed.has_own_code and not self._has_stopped_early
+        self._warnings.end(has_finished=has_succeeded)
         if has_saved and runs.run_files(folder) and not has_succeeded:
             self._save(replace(self._repeat, ended_ns=time.time_ns()))
             if self._has_savepoint:

@@ -138,3 +138,7 @@ class Host(ABC):
     @abstractmethod
     def show_in(self, request: Request, notice: Notice, metadata: dict[str, Any] | None = None) -> None:
         """Adds a notice to the output of a request, which may have finished. Any thread may call it."""
+
+    def update_in(self, request: Request, notice: Notice) -> None:
+        """Replaces the notice that has the same `display_id`. Only a kernel can. Any thread may call it."""
+        raise NotImplementedError

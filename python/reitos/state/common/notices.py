@@ -60,6 +60,7 @@ class Notice(NamedTuple):
     details: str = ""
     code: str | None = None  # the daemon's, by which a pending notice is withdrawn
     visible_lines: int = VISIBLE_LINES
+    display_id: str | None = None  # by which Host.update_in() replaces it
 
     def in_full(self) -> str:
         return f"{self.text}\n{self.details}".rstrip("\n")
@@ -75,8 +76,9 @@ class Notice(NamedTuple):
         marker.update({key: record[key] for key in ("code", "fields", "parts") if key in record})
         code = losses.code_of(self.text)
         box = BOX.format(title=f' title="{code}"' if code else "", rgb=COLOURS[level], body=self._html())
-        return {"data": {"text/plain": plain, "text/html": box}, "metadata": {"reitos": marker},
-                "transient": {}}
+        data = {"text/plain": plain, "text/html": box} if plain else {"text/plain": ""}
+        transient = {"display_id": self.display_id} if self.display_id else {}
+        return {"data": data, "metadata": {"reitos": marker}, "transient": transient}
 
     def _html(self) -> str:
         lines = self.text.split("\n")

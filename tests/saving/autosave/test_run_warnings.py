@@ -1,0 +1,61 @@
+"""A warning that a cell is not protected is revised when a savepoint follows, and when the cell ends."""
+
+from contextlib import closing
+
+import pytest
+from cli import PYTHON
+from long_cells import LongCellNotebook, start_daemon
+
+SET_UP = """from reitos.autosave import service
+def make_overdue():
+    protection = service._active.protection
+    protection._saved_at = float("-inf")
+    protection.poll()
+"""
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    with closing(start_daemon()) as started:
+        yield started
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = LongCellNotebook(daemon, request.node.originalname)
+    notebook.run(SET_UP)
+    return notebook
+
+
+def history_of_warning(result):
+    """Returns the successive texts of the cell's only warning."""
+    [first] = result.of("display_data")
+    contents = [each["content"] for each in (first, *result.of("update_display_data"))]
+    assert len({each["transient"]["display_id"] for each in contents}) == 1
+    assert all(each["metadata"]["reitos"]["notice"] for each in contents)  # so that a saved notebook omits it
+    return ["".join(each["data"].values()) and each["data"]["text/plain"] for each in contents]
+
+
+def test_a_finished_cell_keeps_no_warning(nb):
+    shown, last = history_of_warning(nb.run("make_overdue()"))
+    assert "It keeps running" in shown and last == ""
+
+
+def test_a_failed_cell_keeps_the_cause_in_the_past_tense(nb):
+    shown, last = history_of_warning(nb.run("make_overdue()\n1 / 0", "error"))
+    cause = shown.partition("because ")[2].partition(" It keeps running")[0]
+    assert cause and last == f"This cell was not protected when it stopped, because {cause}"
+
+
+def test_a_savepoint_withdraws_the_warning_until_the_next_one_is_overdue(nb):
+    texts = history_of_warning(nb.run("make_overdue()\nfor i in range(3):\n    save_if(i == 0)\nmake_overdue()"))
+    assert [text[:32] for text in texts] == [
+        "So far, this cell could not cont", "", "This cell has taken no savepoint", ""]
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_command_keeps_its_warning_only_if_it_fails(nb, code):
+    (nb.folder / "load.py").write_text(f"{SET_UP}make_overdue()\nraise SystemExit({code})")
+    shown, *later = history_of_warning(nb.run(f"!{PYTHON} load.py"))
+    assert "No savepoint was taken" in shown
+    assert later == ([] if code else [""])
