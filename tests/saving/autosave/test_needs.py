@@ -212,6 +212,12 @@ for i in range(6):
     ("for fold in range(5):\n  for k in range(1500):\n    now = fold, k", "at fold 3, k = 1250"),
     ("for step in range(1, 5):\n  for micro_step in range(1500):\n    now = step, micro_step",
      "at step 3, micro_step = 1250"),
+    ("for epoch in range(5):\n  for _ in range(1500):\n    now = epoch, _", "at epoch 3, step 1,250"),
+    ("for fold in range(5):\n  for _ in range(1500):\n    now = fold, _", "at fold 3, iteration 1,250"),
+    ("for epoch in range(5):\n for batch in range(1500):\n  for i in [7]:\n    now = epoch, batch",
+     "at epoch 3, batch 1,250"),
+    ("for n in range(5):\n  for steps_done_in_this_epoch in range(1500):\n"
+     "    now = n, steps_done_in_this_epoch", "at n = 3, step 1,250"),
     ("epochs = 5\nfor i in range(epochs):\n    now = i, 1250", "at the end of epoch 3"),
     ("for iter in range(5):\n    now = iter, 1250", "at the end of iteration 3"),
     ("for epoch in range(5):\n  for bx, _ in enumerate(tracker.Loader()):\n    now = epoch, bx",
@@ -224,6 +230,22 @@ def test_exact_continuation_shows_one_line_with_its_place(nb, loops, place):
     first, result = nb.shown(nb.run("%reitos continue")).strip().splitlines()
     assert re.fullmatch(rf"Continuing {place} \([\d :-]+\)\.", first)
     assert re.match("Verified|Not verified", result)
+
+
+@pytest.mark.parametrize(("items", "place"), [("range(40)", "after iteration 28 of"), ("range(9, 40)", "in")])
+def test_a_place_never_names_an_underscore(nb, items, place):
+    nb.run("tqdm = lambda items: map(int, items)  # it does not tell how many it has yielded")
+    nb.run_until_killed(f"for _ in tqdm({items}):\n    save_if(_ == 27); kill_if(_ == 29)")
+    assert [each["autosave"]["counters"] for each in nb.autosaves()] == ["iteration=27"]
+    assert f"{place} the loop on line 1" in nb.shown(nb.run("%reitos continue"))
+
+
+def test_an_object_without_a_variable_is_named_by_its_class(nb):
+    nb.only_restore()
+    nb.run("class Agent:\n    def run(self):\n        self.link = socket.socket()\n"
+           "        for i in range(4): save_if(i == 1); kill_if(i == 3); self.link.fileno()")
+    nb.run_until_killed("Agent().run()")
+    assert "the Agent in run() could not be saved" in nb.run("%reitos continue", "error").text
 
 
 def test_counter_of_a_librarys_inner_loop_is_not_given_as_the_place(nb):

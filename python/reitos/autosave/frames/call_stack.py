@@ -273,6 +273,23 @@ def items_taken(iterator: Any) -> int | None:
     return None
 
 
+def is_placeholder(name: str) -> bool:
+    """Returns whether a variable has a name such as `_`, which means nothing to the user."""
+    return not name.strip("_")
+
+
+def _counts_from_zero(iterable: ast.expr) -> bool:
+    """Returns whether this is `range(n)` or `enumerate(items)`, possibly inside a progress bar."""
+    if not isinstance(iterable, ast.Call) or not iterable.args:
+        return False
+    function = ast.unparse(iterable.func).rpartition(".")[2]
+    if function == "tqdm":
+        return _counts_from_zero(iterable.args[0])
+    if function == "enumerate" and iterable.keywords:
+        return False
+    return function in ("range", "trange", "enumerate") and len(iterable.args) == 1
+
+
 def describe_launch(levels: list[Level]) -> str:
     """Empty unless the boundary is just before or after the work of ranks. No counter is meaningful there."""
     if levels[-1].frame.f_globals.get("__name__") != AROUND_RANKS:
@@ -304,7 +321,10 @@ def describe(levels: list[Level]) -> str:
     if count is None and isinstance(counter, ast.Name):
         value = frame_reader.value_of(level.frame, counter.id)
         if type(value) is int and value.bit_length() < 64:
-            return f"{word} the iteration with {counter.id} = {value} of {place}"
+            if not is_placeholder(counter.id):
+                return f"{word} the iteration with {counter.id} = {value} of {place}"
+            if _counts_from_zero(loop.iter):
+                count = value + 1
     if count is None:
         return f"in {place}"
     return f"{word} iteration {count} of {place}"

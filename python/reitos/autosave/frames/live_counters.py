@@ -119,10 +119,11 @@ def _ask_trainer(frame: types.FrameType) -> dict[str, int] | None:
 
 def _read_counter(frame: types.FrameType, loop: Loop, found: dict[str, object]) -> dict[str, object]:
     """Returns the loop's counter, if it adds to those of the enclosing loops."""
-    is_in_epoch = bool(found) and "epoch" in list(found)[-1]
+    is_in_epoch = bool(found) and progress.counts_epochs(list(found)[-1])
     for name in loop.names:
         if call_stack.is_library(frame.f_code):
-            is_wanted = "epoch" in name or bool(is_in_epoch and progress.LIBRARY_COUNTERS.search(name))
+            is_wanted = progress.counts_epochs(name)
+            is_wanted |= bool(is_in_epoch and progress.LIBRARY_COUNTERS.search(name))
         else:
             is_wanted = is_in_epoch or len(found) < 2 or bool(progress.UNITS.fullmatch(name))
         if not is_wanted or name in found or name in ambient.excluded:

@@ -9,7 +9,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from reitos.autosave.frames.call_stack import Level, is_library, items_taken
+from reitos.autosave.frames.call_stack import Level, is_library, is_placeholder, items_taken
 from reitos.state.common.errors import capture_setting
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
@@ -23,6 +23,7 @@ LIBRARY_COUNTERS = re.compile("epoch|step|batch|iteration")
 UNIT = r"(?:\w+_)?(epoch|step|batch|iteration|iter|episode|fold|trial)"
 UNITS = re.compile(UNIT + "(?:_(?:i|id|idx|index|num|no))?")
 TOTALS = re.compile(UNIT + "e?s", re.IGNORECASE)
+SCOPE = re.compile("_(?:in|of|per|this|since|within)_.*")  # as in `steps_in_epoch`, which counts steps
 INDICES = re.compile("i|j|b|n|it|idx|index")
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(\x07|\x1b\\))")
 BAR_LABEL = re.compile(r"</progress>\s*((?:(?!</?[a-z]).)*)")  # the text beside an HTML bar, up to the next tag
@@ -43,6 +44,11 @@ def is_counter(value: object) -> bool:
     if type(value) is int:
         return value.bit_length() < 64
     return type(value).__module__ == "numpy" and type(value).__name__.startswith(("int", "uint"))
+
+
+def counts_epochs(name: str) -> bool:
+    """Returns True for `start_epoch`, and False for `steps_in_epoch`."""
+    return "epoch" in SCOPE.sub("", name)
 
 
 def _limits(test: ast.AST) -> list[ast.AST]:
@@ -123,9 +129,9 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             is_users = not is_library(level.frame.f_code)
             iterator = level.stack().iterators.get(loop) if is_in_epoch else None
             taken = batches_taken(iterator)
-            if name and (is_users or "epoch" in name or (LIBRARY_COUNTERS.search(name) and not has_gap)):
+            if name and (is_users or counts_epochs(name) or (LIBRARY_COUNTERS.search(name) and not has_gap)):
                 unit = _unit_of_total(loop) if is_outermost else "step" * (taken is not None)
-                is_in_epoch = "epoch" in name or unit == "epoch"
+                is_in_epoch = counts_epochs(name) or unit == "epoch"
                 yield Counter(name, frame_reader.value_of(level.frame, name), is_innermost, unit, has_gap)
                 has_gap = False
             else:
@@ -161,12 +167,14 @@ def describe_counters(levels: list[Level]) -> str:
 
 def format_counters(counters: Iterable[tuple[str, object]]) -> str:
     """Returns the first names and values, as in "epoch=3 step=120"."""
-    found = (f"{name[:NAME_MAX]}={value}" for name, value in counters)
+    found = (f"{'iteration' if is_placeholder(name) else name[:NAME_MAX]}={value}" for name, value in counters)
     return " ".join(list(dict.fromkeys(found))[:COUNTERS_MAX])
 
 
 def _unit_of(counter: Counter) -> str:
     match = UNITS.fullmatch(counter.name)
+    if SCOPE.search(counter.name):
+        match = re.fullmatch(UNIT + "(?:e?s)?", counter.name.partition("_")[0])
     unit = match[1] if match else counter.unit
     return "iteration" if unit == "iter" else unit
 
@@ -184,10 +192,17 @@ def describe_place(levels: list[Level]) -> str | None:
         unit = _unit_of(counter)
         if f"{name} {value:,}" in words:
             continue  # an inner `while` tests the counter of an outer loop
+        is_index = is_placeholder(name) or bool(INDICES.fullmatch(name))
         if unit and not any(word.startswith(f"{unit} ") for word in words):
             words.append(f"{unit} {value:,}")
-        elif words and words[-1].startswith("epoch ") and INDICES.fullmatch(name):
+        elif words and words[-1].startswith("epoch ") and is_index:
             words.append(f"step {value:,}")
+        elif is_index and len(words) == 2 and "=" not in words[1]:
+            break  # "epoch 4, batch 9" needs no "i = 1"
+        elif is_placeholder(name):
+            if any(word.startswith("iteration ") for word in words):
+                break
+            words.append(f"iteration {value:,}")
         else:
             words.append(f"{name[:NAME_MAX]} = {value}")
     if len(counters) == 1 and counters[0].is_innermost and levels[-1].point[0] == NEXT_ITEM:

@@ -8,6 +8,7 @@ from typing import Any
 
 from reitos.autosave.frames.call_stack import Level, is_library
 from reitos.autosave.frames.position import Position
+from reitos.state.common.reflection import class_name
 from reitos.state.common.restored import RUNNING_CELL, excerpt
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -20,6 +21,13 @@ class Inexact(losses.Note):
     """An obstacle that `%reitos continue --inexact` accepts."""
 
 
+def describe_local(name: str, value: object, function: str) -> str:
+    """Returns "replay in main()", or "the Agent in run()" for a method's `self`."""
+    if name == "self":
+        name = "the " + class_name(type(value))[1].rpartition(".")[2]
+    return f"{name} in {function}()"
+
+
 def name_locals(position: Position, namespace: dict[str, Any]) -> list[dict[str, str]]:
     """For each running function, what to call its variables: as the user's variable with that value, if any.
 
@@ -30,7 +38,7 @@ def name_locals(position: Position, namespace: dict[str, Any]) -> list[dict[str,
     found, receiver = [], ""
     for call in position["functions"]:
         values = {**call["variables"], **call["cells"]}
-        names = {name: variables.get(id(value), f"{name} in {call['function'].__name__}()")
+        names = {name: variables.get(id(value), describe_local(name, value, call["function"].__name__))
                  for name, value in values.items()}
         if "self" in values:
             receiver = variables.get(id(values["self"]), receiver)

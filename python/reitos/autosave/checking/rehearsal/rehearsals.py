@@ -20,6 +20,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from reitos import _state
+from reitos.autosave.checking.reach.obstacles import describe_local
 from reitos.autosave.checking.rehearsal.earlier_passes import EarlierPasses, Pass, make_key
 from reitos.autosave.frames.position import Position
 from reitos.autosave.records.verdict import CHECKED, UNCHECKED, Verdict
@@ -62,7 +63,7 @@ def _describe_locals(position: Position) -> dict[str, str]:
         for variable, value in call["variables"].items():
             module, name = class_name(type(value))
             if module != "builtins":
-                classes[f"{variable} in {call['function'].__name__}()"] = name.rpartition(".")[2]
+                classes[describe_local(variable, value, call["function"].__name__)] = name.rpartition(".")[2]
     return classes
 
 
