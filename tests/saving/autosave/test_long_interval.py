@@ -75,3 +75,9 @@ def test_time_and_size_are_weighed_together():
 for size in 1 << 30, 1 << 35:
     print(find_costliest({"rows": 2.0, "_3": 99.0}, {"weights": size, "rows": 1 << 20}, {}, {}))"""
     assert subprocess.check_output([PYTHON, "-c", code], cwd=BUILD / "python").split() == [b"rows", b"weights"]
+
+
+def test_a_small_variable_is_not_blamed_for_a_busy_machine():
+    code = """from reitos.autosave.saving.timing.long_interval import find_costliest
+print(find_costliest({"PI": 3.0, "options": 0.2}, {}, {}, {"PI": b"3.14", "options": {}}))"""
+    assert subprocess.check_output([PYTHON, "-c", code], cwd=BUILD / "python").split() == [b"None"]

@@ -79,7 +79,8 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
       return { tone: 'warning', label: 'Not protected', detail };
     }
     if (can_continue && long_interval) {
-      const label = `Savepoints every ${long_interval.minutes} min`;
+      const start = protection?.state === 'checked' ? 'Protected: savepoints' : 'Savepoints';
+      const label = `${start} every ${long_interval.minutes} min`;
       return { tone: 'warning', label, detail: `${long_interval.detail} ${detail}` };
     }
     if (protection?.state === 'checked') {

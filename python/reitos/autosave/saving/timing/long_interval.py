@@ -12,8 +12,9 @@ import time
 import types
 from collections.abc import Callable, Iterator, Mapping
 
+from reitos.autosave.checking.reach.obstacles import name_locals
 from reitos.autosave.frames.position import Position
-from reitos.autosave.saving.timing.schedule import Schedule
+from reitos.autosave.saving.timing.schedule import RESUMABLE_SHARE, Schedule
 from reitos.state.common.restored import RUNNING_CELL, counted
 from reitos.state.common.timers import timers
 from reitos.wording.messages import message
@@ -21,6 +22,7 @@ from reitos.wording.messages import message
 # Rough rates, which only weigh many small objects against few large ones.
 OBJECT_S = 1e-6
 BYTE_S = 2e-10
+BLAMED_SHARE = 0.1  # of the shortest pause that makes the interval long; a busy machine can cause less
 SAMPLE_MAX = 200  # parts of one object
 VISITS_MAX = 50_000  # objects of one variable
 SAVED_BY_NAME = type, types.ModuleType, types.FunctionType, types.FrameType
@@ -53,23 +55,32 @@ def estimate_seconds(value: object, saved_elsewhere: set[int]) -> float:
     return seconds
 
 
-def _local_variables(frames: Position) -> Iterator[tuple[str, object]]:
-    for call in frames["functions"]:
+def _local_variables(frames: Position, namespace: dict[str, object]) -> Iterator[tuple[str, object]]:
+    for call, names in zip(frames["functions"], name_locals(frames, namespace), strict=True):
         for name, value in {**call["variables"], **call["cells"]}.items():
             if name.isidentifier():
-                yield f"{name} in {call['function'].__name__}()", value
+                yield names[name], value
 
 
 def find_costliest(seconds: Mapping[str, float], sizes: Mapping[str, int], frames: Position,
-                   namespace: Mapping[str, object]) -> str | None:
-    """seconds and sizes: what the encoder has measured, by variable."""
+                   namespace: dict[str, object]) -> str | None:
+    """Returns the variable that costs most, or None if none stands out.
+
+    `seconds` and `sizes` are what the encoder has measured. An array counts by its size alone, because its
+    seconds may be those of a library's first use, or of waiting for the GPU.
+    """
+    least = BLAMED_SHARE * RESUMABLE_SHARE * timers.long_interval_s
+    seconds = {name: each for name, each in seconds.items()
+               if each >= least and not _buffer_bytes(namespace.get(name))}
     costs = {name: seconds.get(name, 0) + BYTE_S * sizes.get(name, 0) for name in {*seconds, *sizes}
              if name == RUNNING_CELL or counted(name)}
     name = max(sorted(costs), key=costs.__getitem__, default=None)
     if name != RUNNING_CELL:
         return name
     globals_ids = {id(namespace), *map(id, namespace.values())}
-    estimates = {name: estimate_seconds(value, globals_ids) for name, value in _local_variables(frames)}
+    estimates: dict[str, float] = {}
+    for name, value in _local_variables(frames, namespace):  # a helper object shares the name of its owner
+        estimates[name] = max(estimates.get(name, 0), estimate_seconds(value, globals_ids))
     # Functions pass large objects on, and the outermost one that has it is the user's.
     most = max(estimates.values(), default=0)
     return next((name for name, estimate in estimates.items() if estimate >= 0.9 * most), None)
