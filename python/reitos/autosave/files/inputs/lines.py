@@ -18,6 +18,7 @@ from reitos.wording.messages import message
 
 LINES_MAX = 10  # for files, and for folders
 WIDTH = 60  # characters of a value
+CONTEXT = 20  # characters before and after the part in which two long values differ
 
 
 def _short(text: str | None) -> str:
@@ -28,14 +29,29 @@ def _short(text: str | None) -> str:
     return text if len(text) <= WIDTH else f"{text[:WIDTH // 2]}...{text[-WIDTH // 2:]}"
 
 
+def _short_pair(old: str | None, new: str | None) -> tuple[str, str]:
+    """Returns short forms of two values that show their first difference."""
+    if old is None or new is None or max(len(old), len(new)) <= WIDTH:
+        return _short(old), _short(new)
+    same_start = len(os.path.commonprefix([old, new]))
+    same_end = len(os.path.commonprefix([old[same_start:][::-1], new[same_start:][::-1]]))
+    start = max(same_start - CONTEXT, 0)
+    cut = max(same_end - CONTEXT, 0)
+
+    def excerpt(text: str) -> str:
+        return _short("..." * bool(start) + text[start:len(text) - cut] + "..." * bool(cut))
+
+    return excerpt(old), excerpt(new)
+
+
 def of_arguments(old: list[str], new: list[str]) -> list[Change]:
-    return [Change(Kind.ARGUMENT, each.name, Verdict.CONFIRM, _short(each.old), _short(each.new))
+    return [Change(Kind.ARGUMENT, each.name, Verdict.CONFIRM, *_short_pair(each.old, each.new))
             for each in arguments.differences(old, new)]
 
 
 def of_variable(name: str, saved: Variable, value: str | None) -> Change:
     verdict = Verdict.CERTAIN if saved.only_paces_loop(name) else Verdict.CONFIRM
-    return Change(Kind.ENVIRONMENT, f"${name}", verdict, _short(saved.value), _short(value),
+    return Change(Kind.ENVIRONMENT, f"${name}", verdict, *_short_pair(saved.value, value),
                   only_feeds_set_up=only_feeds_set_up(saved.sites))
 
 
@@ -47,7 +63,7 @@ def of_packages(saved: tuple[str, str] | None) -> list[Change]:
 def _lines_only_in(contents: bytes, other: bytes) -> str:
     known = set(other.splitlines())
     lines = [line.strip().decode(errors="replace") for line in contents.splitlines() if line not in known]
-    return _short("; ".join(lines))
+    return "; ".join(lines)
 
 
 def _describe_edit(path: str, saved: FileState) -> tuple[str, str]:
@@ -64,7 +80,11 @@ def _describe_edit(path: str, saved: FileState) -> tuple[str, str]:
     _, has_secret = file_states.digest_contents(path, contents)
     if has_secret or secret_values.is_in_bytes(contents):
         return "", "changed"
-    return _lines_only_in(saved.contents, contents), _lines_only_in(contents, saved.contents)
+    old = _lines_only_in(saved.contents, contents)
+    new = _lines_only_in(contents, saved.contents)
+    if old == new:  # lines were only moved or indented
+        return "", "changed"
+    return _short_pair(old, new)
 
 
 def _describe_listing(removed: list[str], added: list[str]) -> str:
