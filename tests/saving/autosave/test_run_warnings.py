@@ -1,6 +1,7 @@
 """A warning that a cell is not protected is revised when a savepoint follows, and when the cell ends."""
 
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from cli import PYTHON
@@ -48,7 +49,8 @@ def test_a_failed_cell_keeps_the_cause_in_the_past_tense(nb):
 
 
 def test_a_savepoint_withdraws_the_warning_until_the_next_one_is_overdue(nb):
-    texts = history_of_warning(nb.run("make_overdue()\nfor i in range(3):\n    save_if(i == 0)\nmake_overdue()"))
+    cell = "make_overdue()\nfor i in range(3):\n    save_if(i == 0)\nmake_overdue()"
+    texts = history_of_warning(nb.run(cell))
     assert [text[:32] for text in texts] == [
         "So far, this cell could not cont", "", "This cell has taken no savepoint", ""]
 
@@ -59,3 +61,20 @@ def test_a_command_keeps_its_warning_only_if_it_fails(nb, code):
     shown, *later = history_of_warning(nb.run(f"!{PYTHON} load.py"))
     assert "No savepoint was taken" in shown
     assert later == ([] if code else [""])
+
+
+def test_a_slow_import_gets_no_warning(nb, daemon):
+    Path(daemon.env["PYTHONPATH"], "slow_library.py").write_text(f"{SET_UP}make_overdue()")
+    assert not nb.run("import slow_library").of("display_data")
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_loop_is_not_blamed_for_the_time_before_it(nb, is_late):
+    result = nb.run(f"""protection = service._active.protection
+protection._saved_at -= 1.5 * service._active.schedule.interval
+protection.poll()
+for i in range(1):
+    protection._outside_loops_at -= {is_late} * 3 * service._active.schedule.interval
+    make_overdue()""")
+    markers = [each["content"]["metadata"]["reitos"] for each in result.of("display_data")]
+    assert [each["fields"]["why"]["code"] for each in markers] == ["iteration-not-ended"] * is_late

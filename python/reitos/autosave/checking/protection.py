@@ -12,6 +12,7 @@ A verdict changes what is said and offered. It never removes a savepoint or forb
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import threading
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 
 SWITCH = "REITOS_PROTECTION_CHECKS"
 OVERDUE_INTERVALS = 2
+IMPORTS_MAX_S = 600  # from the run's start; after that, an import may hang or be the program itself
 # A run with these causes keeps its verdict, because its next savepoint follows the running iteration.
 LONG_ITERATION_CODES = {"iteration-not-ended", "ranks-not-aligned"}
 # The run is in one long step. Which of these describes it changes from moment to moment.
@@ -77,6 +79,19 @@ def _waits_for_user(innermost: types.FrameType) -> bool:
     return any(frame.f_code.co_name == "_input_request" for frame, _ in traceback.walk_stack(innermost))
 
 
+def _is_library_import(frame: types.FrameType) -> bool:
+    """Returns whether the frame runs the top level of a library's module that is being imported."""
+    if frame.f_code.co_name != "<module>" or frame.f_back is None:
+        return False
+    is_imported = frame.f_back.f_code.co_filename.startswith("<frozen importlib")
+    return is_imported and call_stack.is_library(frame.f_code)
+
+
+def _is_long_ago(moment: float, interval: float) -> bool:
+    """Returns whether a savepoint should have followed since that reading of time.monotonic()."""
+    return time.monotonic() - moment >= max(OVERDUE_INTERVALS * interval, timers.overdue_min_s)
+
+
 class Protection:
     """Methods are for any thread, except where noted."""
 
@@ -90,6 +105,7 @@ class Protection:
         self.list_programs: Callable[[], list[str]] = list  # the keys of the runs in the cell's `!command`
         self._started = time.monotonic()
         self._saved_at = self._started
+        self._outside_loops_at = -math.inf  # when a poll last found the run there, while a savepoint was due
         self._cause: str | None = None  # why a savepoint is overdue or inexact
         self._has_stopped_saving = False
         self._of_children: list[Verdict] = []
@@ -209,7 +225,19 @@ class Protection:
             if self._queue.waiting and self._cell.is_held_up_by_store:
                 return False  # long_interval.py reports a slow disk
             interval = schedule.expected_interval()
-        return time.monotonic() - self._saved_at >= max(OVERDUE_INTERVALS * interval, timers.overdue_min_s)
+        return _is_long_ago(self._saved_at, interval)
+
+    def _is_importing(self, frame: types.FrameType) -> bool:
+        """Returns whether the run is still importing libraries, for which no savepoint is expected."""
+        if self._execution.where or time.monotonic() - self._started > IMPORTS_MAX_S:
+            return False
+        return any(_is_library_import(each) for each, _ in traceback.walk_stack(frame))
+
+    def _note_place(self) -> None:
+        """Records whether the run has yet to enter a loop, once a savepoint is due."""
+        cell = self._cell
+        if time.monotonic() - self._saved_at >= cell.schedule.interval and not cell.is_in_loop():
+            self._outside_loops_at = time.monotonic()
 
     def _find_cause(self, wait: str) -> str:
         """Returns why there is no savepoint. `wait` is the obstacle if the main thread waits for a process."""
@@ -226,6 +254,9 @@ class Protection:
 
     def _report_overdue(self, wait: str) -> None:
         why = self._find_cause(wait)
+        is_loop_new = not _is_long_ago(self._outside_loops_at, self._cell.schedule.interval)
+        if is_loop_new and code_of(why) == "iteration-not-ended":
+            return  # the time went into what came before the loop
         if not is_enabled():
             if code_of(why) in BUSY_CODES:
                 return
@@ -242,7 +273,10 @@ class Protection:
             return
         wait = call_stack.find_wait_for_children(frame)
         self._of_children = self._read_children(wait)
-        if self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting() or cell.schedule.is_held:
+        self._note_place()
+        if self._is_importing(frame):
+            self._saved_at = time.monotonic()
+        elif self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting() or cell.schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)
