@@ -255,6 +255,7 @@ def test_a_diverged_run_keeps_its_last_finite_savepoint(cli):
     finish(process, -signal.SIGTERM)
 
     stopped = cli(*RUN, "--retry", "3", rc=1)
+    assert "The same command continues" not in stopped.err
     back = shlex.split(stopped.err.rpartition("settings and run: ")[2])
     assert back[:3] == ["reitos", "run", f"--from={version}"]
     (cli.home / "nan").unlink()

@@ -35,11 +35,11 @@ RECHECK_S = 60  # while the weights are finite
 
 
 class Divergence:
-    """Of one cell. For the main thread, except poll()."""
+    """Sets `divergence` of one cell's execution. For the main thread, except poll()."""
 
     def __init__(self, cell: RunningCell) -> None:
-        self.cause: str | None = None  # while it lasts; a clause, which the run's status reports
         self._cell = cell
+        self._execution = cell.execution
         self._was_finite = False
         self._loss: dict[str, Any] | None = None  # the first one that was not finite
         self._positions: list[str] = []  # at which it has not been since
@@ -56,13 +56,13 @@ class Divergence:
             if not self._savepoints:
                 sender.write_deferred()  # this savepoint would replace a finite one that waits in memory
             self._savepoints += 1
-            if self._savepoints == POINTS_MAX and self.cause is None:
-                self._cell.execution.timeline.branch()
+            if self._savepoints == POINTS_MAX and self._execution.divergence is None:
+                self._execution.timeline.branch()
         self._note(found, is_at_boundary=True)
 
     def poll(self) -> None:
         """Has a suspicious loss read again. For the timer's thread."""
-        if self._loss and self.cause is None and not self._is_polled:
+        if self._loss and self._execution.divergence is None and not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._read_loss):
                 self._is_polled = False
@@ -88,7 +88,7 @@ class Divergence:
             return
         if not isinstance(found["value"], str):
             self._was_finite = True
-            self._loss = self.cause = None
+            self._loss = self._execution.divergence = None
             self._positions = []
             self._savepoints = 0
             return
@@ -99,7 +99,7 @@ class Divergence:
         is_new = position not in self._positions if position else is_at_boundary
         if is_new and len(self._positions) < ITERATIONS:
             self._positions.append(position)
-        if self.cause is None and self._has_lasted() and self._is_real(found):
+        if self._execution.divergence is None and self._has_lasted() and self._is_real(found):
             self._confirm(found)
 
     def _has_lasted(self) -> bool:
@@ -117,8 +117,8 @@ class Divergence:
 
     def _confirm(self, found: dict[str, Any]) -> None:
         if self._savepoints < POINTS_MAX:
-            self._cell.execution.timeline.branch()
+            self._execution.timeline.branch()
         first = self._positions[0]
-        self.cause = message("divergence-cause", name=found["name"], value=found["value"],
-                             place=f" at least since {first}" if first else "")
+        self._execution.divergence = message("divergence-cause", name=found["name"], value=found["value"],
+                                             place=f" at least since {first}" if first else "")
         self._next_check = 0.0

@@ -840,5 +840,5 @@ class RankProcess:
             self._keeper.notices.log(f"cannot tell where the job would continue: {error}")
             return
         if stocks and (generation := agreement.newest_common(stocks)):
-            report(message("command-continues", time=found[generation].time, where=found[generation].where))
-            stale_savepoint.warn_at_exit(self._cell.execution)
+            last = found[generation]
+            stale_savepoint.report_at_exit(self._cell.execution, last.time, last.where)

@@ -58,7 +58,13 @@ def returns_to_reserve(reserve: Autosave, files: WrittenFiles, file: RunFile, sc
     return True
 
 
-def warn_at_exit(execution: Execution) -> None:
-    """Qualifies the notice that the same command continues, while the user can still choose."""
+def report_at_exit(execution: Execution, saved_at: str, where: str | None) -> None:
+    """Says where the same command continues, and qualifies that while the user can still choose.
+
+    A diverged run has had other advice. A cell hides the notice, but learns from it that the run is unfinished.
+    """
+    if execution.divergence and not reitos.script.notices_file:
+        return
+    report(message("command-continues", time=saved_at, where=where))
     if execution.unsaved.is_stale or (execution.unsaved.is_behind and execution.state_files.has_any):
         report(message("savepoint-outlived"))

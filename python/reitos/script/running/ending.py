@@ -142,8 +142,7 @@ class Ending:
         elif ranks:
             ranks.report_savepoint()
         else:
-            report(message("command-continues", time=execution.time, where=execution.where))
-            stale_savepoint.warn_at_exit(execution)
+            stale_savepoint.report_at_exit(execution, execution.time, execution.where)
 
     def _await_mirror(self) -> str:
         """Returns why the mirror lacks the last savepoint, or "". A cell's kernel watches the mirror itself."""

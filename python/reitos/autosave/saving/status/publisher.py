@@ -180,7 +180,7 @@ class Publisher:
         if verification := _describe_verification(cell):  # it outlasts its cell in a batch notebook
             record["verification"] = verification
         record["witnessed_steps"] = execution.witnessed_steps
-        record["divergence"] = cell.divergence.cause
+        record["divergence"] = execution.divergence
         if self.attempts:
             if execution.loaded_work is not None:
                 self.attempts.on_continued(execution.loaded_attempts, execution.loaded_work)

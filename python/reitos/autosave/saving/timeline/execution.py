@@ -170,6 +170,7 @@ class Execution:
         self.point: Point | None = None  # of the savepoint that is being taken
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
         self._loss: dict[str, Any] | None = None  # at that boundary
+        self.divergence: str | None = None  # a clause, for as long as its loss has diverged
         self._loss_name = ""  # the same for all its savepoints
         self.last_taken: tuple[float, dict[str, Any]] | None = None  # the last exact one's time and progress
         self.origin: dict[str, object] | None = None  # what has started a script or a batch notebook
