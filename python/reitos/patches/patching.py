@@ -81,6 +81,13 @@ class Patch:
 
         self.replace(holder, name, type(stored)(observed) if is_unbound else observed)
 
+    def observe_lookup(self, holder: type, name: str, recorder: Callable[[Any], object]) -> None:
+        """Calls `recorder` with each instance on which a method is looked up, as it is before each call.
+
+        Unlike observe(), this puts no frame between the method and its caller, to which a warning may point.
+        """
+        self.replace(holder, name, _ObservedLookup(self, vars(holder)[name], recorder))
+
     def recording(self, subject: object = None) -> Recording:
         """Returns a context manager for our own work inside a user's call. An error makes `subject` unsaveable.
 
@@ -100,6 +107,21 @@ class Patch:
             self.has_failed = True
             notify(f"A call ran normally, but {owner} could not record it ({cause}). {consequence}\n"
                    f"The patch of {self.target} failed.")
+
+
+class _ObservedLookup:
+    """The descriptor that Patch.observe_lookup() puts in place of a method."""
+
+    def __init__(self, patch: Patch, plain: FunctionType, recorder: Callable[[Any], object]) -> None:
+        self._patch = patch
+        self._recorder = recorder
+        self.__wrapped__ = plain
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is not None:
+            with self._patch.recording(instance):
+                self._recorder(instance)
+        return self.__wrapped__.__get__(instance, owner)
 
 
 def is_from_signal_handler(trace: TracebackType | None) -> bool:

@@ -619,3 +619,17 @@ def test_ptx_is_current_and_assembles(tmp_path):
     [ptxas] = ML_PYTHON.parents[1].glob("lib/*/site-packages/triton/backends/nvidia/bin/ptxas")
     for architecture in "sm_75", "sm_90", "sm_120":
         subprocess.run([ptxas, "-arch", architecture, ptx, "-o", tmp_path / "cubin"], check=True)
+
+
+def test_a_loader_s_warning_points_where_it_does_in_plain_python(run):
+    files, batches = run("""
+        import warnings
+        from reitos.state.pytorch import loader_steps
+        loader = torch.utils.data.DataLoader(range(9), pin_memory=True, pin_memory_device="cuda")
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            iterator = iter(loader)
+        next(iterator), next(iterator)
+        files = {each.filename.rpartition("/")[2] for each in caught if "pin_memory" in str(each.message)}
+        result = sorted(files), loader_steps.count_batches()""")
+    assert (files, batches) == (["dataloader.py"], 2)

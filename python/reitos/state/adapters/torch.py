@@ -46,7 +46,7 @@ adapter.on_import(LOADERS)(lambda module: loader_passes.record(PASSES, module._M
 STEPS = adapter.patch("torch.utils.data.dataloader._BaseDataLoaderIter.__init__",
                       "Notes the iterator, whose count of batches `reitos runs` shows as the step.")
 adapter.on_import(LOADERS)(
-    lambda module: STEPS.observe(module._BaseDataLoaderIter, "__init__", after=loader_steps.note_iterator))
+    lambda module: STEPS.observe_lookup(module._BaseDataLoaderIter, "__init__", loader_steps.note_iterator))
 
 adapter.needs(worker_signals.MODULE, "_worker_loop", "signal_handling._set_worker_signal_handlers")
 SIGNALS = adapter.patch("torch.utils.data._utils.worker._worker_loop, "

@@ -12,7 +12,7 @@ _counts: dict[int, int] = {}  # by id() of the reference, at the last call of co
 _advancing = 0  # the key of the iterator that has last changed
 
 
-def note_iterator(result: None, iterator: object, *args: object, **named: object) -> None:
+def note_iterator(iterator: object) -> None:
     """Records a new iterator of a DataLoader."""
     _recent.append(weakref.ref(iterator))
 
