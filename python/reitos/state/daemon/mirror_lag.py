@@ -12,16 +12,15 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.state.common.notices import Notices
-from reitos.state.common.restored import describe_time
+from reitos.state.common.restored import describe_duration, describe_time
 from reitos.state.daemon.link import Link
-from reitos.state.daemon.mirror_status import describe_age
 from reitos.wording.messages import message
 
 
 def describe_overdue(report: dict[str, Any]) -> str:
     saved = report["time"] / 1e6
     when = describe_time(saved)
-    age = describe_age(time.time() - saved)
+    age = describe_duration(time.time() - saved)
     if report["arrived"]:
         return message("mirror-overdue", time=when, age=age, why=report["reason"])
     return message("mirror-not-reached", time=when, age=age, why=report["reason"])

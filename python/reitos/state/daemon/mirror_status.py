@@ -9,17 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from reitos.state.common.notices import Notice, Notices
-from reitos.state.common.restored import describe_time
+from reitos.state.common.restored import describe_duration, describe_time
 from reitos.state.daemon import codes
 from reitos.wording.messages import message
-
-
-def describe_age(seconds: float) -> str:
-    if seconds < 120:
-        return f"{max(seconds, 0):.0f} s"
-    if seconds < 7200:
-        return f"{seconds / 60:.0f} min"
-    return f"{seconds / 3600:.0f} h"
 
 
 def describe_progress(status: dict[str, Any]) -> str:
@@ -32,7 +24,7 @@ def describe_progress(status: dict[str, Any]) -> str:
     if not until:
         return message("mirror-no-save-yet", folder=status["folder"])
     return message("status-mirrored-until", folder=status["folder"], time=describe_time(until),
-                   age=describe_age(time.time() - until))
+                   age=describe_duration(time.time() - until))
 
 
 class MirrorStatus:
