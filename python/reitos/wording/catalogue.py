@@ -212,6 +212,7 @@ TEXTS = {
     "edit-through-set-up": "It has run already, so only the settings listed here change.",
     "edit-without-effect": "It has run already, so the edit has no effect.",
     "edited-cell-not-run": "Its definitions were edited, but it has not run since. Accepting uses the new ones.",
+    "edited-functions-unused": "Only functions that nothing has used were edited.",
     "edited-name-rebound": "{name} was edited in cell [{count}], and cell [{later}] binds it again",
     "edited-old-savepoint": "it was edited, and its savepoint is from release 0.2.0",
     "edits-applied": "With your changes to {names}.",

@@ -264,3 +264,16 @@ def test_a_slow_cell_that_keeps_its_old_result_is_named(nb):
     nb.fail(report="import time; time.sleep(2)  # makes it a slow cell\n" + CELLS["report"])
     nb.run("rate = 2")
     assert "what it made stays as saved" in nb.run("%reitos continue", "error").text
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_an_edited_function_needs_an_answer_only_if_a_cell_mentions_it(nb, is_used):
+    nb.fail(settings=CELLS["settings"] + "\ndef title():\n    return 'old'",
+            train=CELLS["train"].replace("= label", "= title()" if is_used else "= label"))
+    nb.edit("settings", "'old'", "'new'")
+    if is_used:
+        assert "has not run since" in nb.run("%reitos continue", "error").text
+        return
+    nb.run("%reitos continue")
+    assert nb.value(RESULT) == UNCHANGED
+    assert nb.value("title()") == "'new'"

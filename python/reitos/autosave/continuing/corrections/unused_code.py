@@ -1,4 +1,4 @@
-"""Recognizes the edits to a module that cannot reach a running loop, and so need no consent.
+"""Recognizes the edits to a module or a cell that cannot reach a running loop, and so need no consent.
 
 Those are edits to comments and docstrings, and to plain top-level functions that nothing refers to. A library
 may have called such a function by a name from a settings file, so the caller still runs the set-up again.
@@ -18,7 +18,12 @@ from reitos.autosave.continuing.corrections import edits
 from reitos.state.process import modules
 
 LOOKUP_FUNCTIONS = {"globals", "eval", "exec", "__import__"}  # these find a function by a computed name
+CELL_LOOKUP_WORDS = LOOKUP_FUNCTIONS | {"locals", "vars", "__main__", "user_ns"}
 LOOKUP_WORDS = re.compile(r"sys\.modules|import_module")
+
+
+def _is_plain(node: ast.FunctionDef) -> bool:
+    return not node.decorator_list and not node.name.startswith("__")
 
 
 def _split(text: bytes) -> tuple[set[tuple[str, str]], list[str]]:
@@ -30,7 +35,7 @@ def _split(text: bytes) -> tuple[set[tuple[str, str]], list[str]]:
     functions = set()
     others = []
     for node in tree.body:
-        if isinstance(node, ast.FunctionDef) and not node.decorator_list and not node.name.startswith("__"):
+        if isinstance(node, ast.FunctionDef) and _is_plain(node):
             functions.add((node.name, ast.dump(node)))
         else:
             others.append(ast.dump(node))
@@ -98,6 +103,19 @@ def is_out_of_reach(module: str, saved: bytes, sources: Iterable[str]) -> bool:
     if any(_may_refer_to(text, last_names, edited) for text in (*sources, *own)):
         return False
     return not any(_is_held(module, name) for name in edited)
+
+
+def are_unused_functions(nodes: Iterable[ast.AST], sources: Iterable[str]) -> bool:
+    """Returns whether a cell's statements only define plain functions that none of the `sources` mentions.
+
+    It compares words, because a magic or a command may hold the call.
+    """
+    text = re.sub(r"\bdef\s+\w+|\.eval\b|__name__ *== *.__main__.", "", "\n".join(sources))
+    words = set(re.findall(r"\w+", text))
+    if words & CELL_LOOKUP_WORDS:
+        return False
+    return all(isinstance(node, ast.FunctionDef) and _is_plain(node) and node.name not in words
+               for node in nodes)
 
 
 def has_edited_functions(module: str, saved: bytes) -> bool:

@@ -21,6 +21,7 @@ from typing import Any
 
 from reitos.autosave.continuing.comparing import kinds
 from reitos.autosave.continuing.comparing.paths import FieldPath
+from reitos.autosave.continuing.corrections import unused_code
 from reitos.autosave.continuing.corrections.corrections import Corrections
 from reitos.autosave.continuing.merge import statements
 from reitos.autosave.continuing.merge.doubts import Doubts, shown
@@ -42,6 +43,7 @@ from reitos.autosave.records.command import Command
 from reitos.autosave.records.history import Version
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.host import Host
+from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
 from reitos.state.restoring.checkout import Checkout
@@ -93,7 +95,7 @@ class NotebookChanges:
         self._amender: Amender
         self._deferred: list[Kept] = []
         self._remarks: dict[FieldPath, str] = {}  # the doubt about a change
-        self._corrected: list[int] = []  # the counts of the cells whose definitions were edited without running
+        self._corrected: list[Change] = []  # for the cells whose definitions were edited without running
 
     def merge(self, plan: ChangePlan, corrections: Corrections) -> None:
         """Merges the later changes that need no set-up."""
@@ -147,10 +149,20 @@ class NotebookChanges:
             if original is None or self._is_own(cell):
                 continue
             old = self._amender.source_of(original)
-            if any(each.is_code for each in self._amender.add_unrun(original, source)):
+            if nodes := [each.node for each in self._amender.add_unrun(original, source) if each.is_code]:
                 edited.append((original["execution_count"], [old], _only_definitions(source, self._host)))
-                self._corrected.append(original["execution_count"])
+                self._corrected.append(self._describe_unrun(original["execution_count"], nodes, corrections))
         corrections.earlier_cells = edited
+
+    def _describe_unrun(self, count: int, nodes: list[ast.stmt], corrections: Corrections) -> Change:
+        """Returns the line for a cell's edited definitions. It asks, unless they cannot affect the loop."""
+        sources = [cell["cell"]["source"] for cell in self._set_up.originals.cells]
+        sources += [*cell_sources(self._host.namespace), *self._unrun.values()]
+        sources += [corrections.saved_source, corrections.source, *self._running["frames"]["needs"]]
+        name = f"cell [{count}]"
+        if unused_code.are_unused_functions(nodes, sources):
+            return Change(Kind.CODE, name, Verdict.CERTAIN, note=message("edited-functions-unused"))
+        return Change(Kind.CODE, name, Verdict.CONFIRM, note=message("edited-cell-not-run"))
 
     def _find_unmergeable(self, observer: Observer) -> set[str]:
         """Returns the amended statements whose results the merge cannot take from the kernel.
@@ -210,9 +222,8 @@ class NotebookChanges:
             self._forget_conflicts({change.path.variable for change in self._deferred})
             made_again = outcome.diverged | outcome.reinitialized
             is_followed = self._set_up.draft(plan, corrections, self._stored, made_again)
-            for count in self._corrected:
-                plan.add(Change(Kind.CODE, f"cell [{count}]", Verdict.CONFIRM,
-                                note=message("edited-cell-not-run")))
+            for change in self._corrected:
+                plan.add(change)
             if is_followed:
                 self._draft_made_again(plan)
             self._draft_merged(plan, corrections)
