@@ -1,7 +1,7 @@
 """Shows the warnings about a running cell's protection, and revises them once they are out of date.
 
-Each topic has one display in the cell's output. A withdrawn warning leaves that display empty, because Jupyter's
-protocol cannot remove one. A script's warnings are lines on standard error, so they stay as they are.
+Each topic has one display in the cell's output. A withdrawn warning leaves that display empty, because the
+Jupyter protocol cannot remove one. A script's warnings are lines on standard error, so they stay as they are.
 """
 
 from __future__ import annotations
