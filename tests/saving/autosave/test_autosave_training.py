@@ -400,7 +400,7 @@ def test_workers_that_produce_other_batches_stop_the_cell(nb):
     nb.run_until_killed(EPOCHS)
     stopped = nb.run("%reitos continue", "error")
     assert "no longer produce the same batch 1" in stopped.text and nb.value("len(seen)") == "8"
-    nb.run(re.search("`(%env .*)`", stopped.of("error")[0]["content"]["evalue"])[1])
+    nb.run("%env " + re.search(r"REITOS_CONTINUE=[\w-]+", stopped.of("error")[0]["content"]["evalue"])[0])
     assert "no longer produce" in nb.text("%reitos continue") and nb.value("len(seen)") == "18"
 
 
