@@ -7,6 +7,7 @@ state_files = files(
   '_keras_batches.py',
   '_tf_data.py',
   '_tf_summary.py',
+  '_tokenizer_texts.py',
   '_torch_distributed.py',
   '_wandb_versions.py',
   'accelerate.py',

@@ -8,16 +8,20 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from reitos.state.adapters import _tokenizer_texts
 from reitos.state.common import native_writes
 from reitos.state.objects import native_properties
 from reitos.state.objects.built_in import BuiltIn
 
 adapter = BuiltIn("tokenizers", tested="0.23")
 FILES = adapter.patch("tokenizers.Tokenizer.save", "Announces the file, so that it can return to a savepoint.")
+CHANGES = adapter.patch("tokenizers.Tokenizer.train, train_from_iterator, model and __setstate__",
+                        "Notices changes of a vocabulary, so that an unchanged one is serialized only once.")
 
 
 @adapter.on_import("tokenizers")
-def announce_files(module: Any) -> None:
+def install_patches(module: Any) -> None:
+    _tokenizer_texts.watch(CHANGES, module.Tokenizer, module.models.Model)
     native_writes.announce(FILES, module.Tokenizer, "save", native_writes.second_argument("path"))
 
 
@@ -28,7 +32,7 @@ def reduce_unigram(model: Any) -> tuple[Any, ...]:
 
 @adapter.exact_reducer("tokenizers.Tokenizer")
 def reduce_tokenizer(tokenizer: Any) -> Any:
-    reduced = tokenizer.__reduce_ex__(4)
+    reduced = _tokenizer_texts.reduce(tokenizer)
     model = tokenizer.model
     if type(model).__name__ != "Unigram":
         return reduced
