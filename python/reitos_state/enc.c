@@ -754,6 +754,10 @@ static int step(struct enc *e)
     case FRAME_WHOLE:
         e->memo.entries[f->n].flags &= (uint16_t) ~(MEMO_FIXED | MEMO_BUILDING);
         break;
+    case FRAME_NO_STATE:
+        if (enc_no_state(e) < 0)
+            return -1;
+        break;
     default: /* FRAME_SEGEND */
         end_segment(e);
         e->names[e->cur->owner].state = NAME_DONE;

@@ -42,14 +42,15 @@ struct seg {
 };
 
 enum frame_kind {
-    FRAME_SEQ,     /* items of a list or tuple */
-    FRAME_HIDDEN,  /* as SEQ, but parts that a path does not show */
-    FRAME_DICT,    /* keys and values */
-    FRAME_ATTRS,   /* as DICT, attributes */
-    FRAME_OBJECTS, /* elements of an object array, by address */
-    FRAME_BUILT,   /* the constructor's arguments of memo entry i are written */
-    FRAME_WHOLE,   /* the parts of the tuple or method of memo entry i are written */
-    FRAME_SEGEND,  /* a segment within segment i ends */
+    FRAME_SEQ,      /* items of a list or tuple */
+    FRAME_HIDDEN,   /* as SEQ, but parts that a path does not show */
+    FRAME_DICT,     /* keys and values */
+    FRAME_ATTRS,    /* as DICT, attributes */
+    FRAME_OBJECTS,  /* elements of an object array, by address */
+    FRAME_BUILT,    /* the constructor's arguments of memo entry i are written */
+    FRAME_WHOLE,    /* the parts of the tuple or method of memo entry i are written */
+    FRAME_NO_STATE, /* a named tuple is written, apart from its empty state */
+    FRAME_SEGEND,   /* a segment within segment i ends */
 };
 
 struct frame {
@@ -171,6 +172,7 @@ int enc_object(struct enc *e, PyObject *v); /* everything that is not a plain bu
 /* Emits a reference if an import creates v (watch.h): 1 done, 0 it is saved by value. */
 int enc_library_object(struct enc *e, PyObject *v);
 int enc_reduce(struct enc *e, PyObject *v);
+int enc_no_state(struct enc *e);                      /* for FRAME_NO_STATE */
 int enc_id(struct enc *e, PyObject *v, PyObject *of); /* the number v is id(of) */
 /* Writes the string v as `reduced`, a function and its arguments. */
 int enc_local_reduce(struct enc *e, PyObject *v, PyObject *reduced);

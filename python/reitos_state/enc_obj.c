@@ -479,11 +479,60 @@ static int enc_number(struct enc *e, PyObject *v, PyObject *s)
     return rc;
 }
 
-/* Only the strategy of torch.Tensor has a third item. */
+/* ---- named tuples ---- */
+
+static int put_tuple_head(struct enc *e, Py_ssize_t n)
+{
+    e->cur->objects++;
+    return out_op(&e->cur->out, SOP_TUPLE, (uint64_t)n);
+}
+
+int enc_no_state(struct enc *e)
+{
+    static const uint8_t nothing[] = {SOP_NONE, SOP_NONE, SOP_NONE}; /* items, attributes, slots */
+    return put_tuple_head(e, 3) < 0 ? -1 : out_bytes(&e->cur->out, nothing, sizeof nothing);
+}
+
+/* Returns 1 if the variable is written again because of a cycle (Handlers.wrapping()). */
+static int has_met_cycle(const struct enc *e)
+{
+    static PyObject *name;
+    if (!name && !(name = PyUnicode_InternFromString("deferred")))
+        return -1;
+    PyObject *deferred = PyObject_GetAttr(e->handlers, name);
+    int rc = deferred ? deferred != Py_None : -1;
+    Py_XDECREF(deferred);
+    return rc;
+}
+
+/* Writes the record of classes.container() without its temporaries. Returns 1 then, and 0 if that
+ * handler has to. */
+static int enc_named_tuple(struct enc *e, PyObject *v)
+{
+    static const char tag[] = "container";
+    PyObject *cls = (PyObject *)Py_TYPE(v);
+    int is_special = waits(e, cls) ? 1 : has_met_cycle(e);
+    if (is_special)
+        return is_special < 0 ? -1 : 0;
+    if (out_op(&e->cur->out, SOP_MAKE, strlen(tag)) < 0 ||
+        out_bytes(&e->cur->out, tag, strlen(tag)) < 0 || enc_push(e, FRAME_NO_STATE, NULL, 0) < 0 ||
+        begin_building(e, v, true) < 0)
+        return -1;
+    /* Both classes become references, which add no frame. */
+    int failed = put_tuple_head(e, 3) < 0 || enc_value(e, cls) < 0 ||
+                 enc_value(e, (PyObject *)&PyTuple_Type) < 0 ||
+                 put_tuple_head(e, PyTuple_GET_SIZE(v)) < 0 ||
+                 enc_push(e, FRAME_SEQ, v, PyTuple_GET_SIZE(v)) < 0;
+    return failed ? -1 : 1;
+}
+
+/* Only the strategies of named tuples and of torch.Tensor have a third item. */
 static int enc_handled(struct enc *e, PyObject *v, PyObject *s)
 {
     if (PyTuple_GET_SIZE(s) > 2) {
-        int written = enc_simple_tensor(e, v, PyTuple_GET_ITEM(s, 2));
+        PyObject *third = PyTuple_GET_ITEM(s, 2);
+        int written = third == (PyObject *)&PyTuple_Type ? enc_named_tuple(e, v)
+                                                         : enc_simple_tensor(e, v, third);
         if (written)
             return written < 0 ? -1 : 0;
     }

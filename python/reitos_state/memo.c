@@ -5,10 +5,17 @@
 
 #define MEMO_MIN 1024u
 
+#define GROUP_BITS 9 /* of an address */
+#define PLACE_BITS 5 /* the objects that are entered are at least 32 bytes apart */
+
+/* Neighbours in memory get neighbouring places. The items of a long list were mostly allocated in
+ * their order, so several of them share one cache miss in the table. */
 static uint32_t hash_of(const void *key)
 {
-    uint64_t h = (uint64_t)(uintptr_t)key * 0x9E3779B97F4A7C15ull;
-    return (uint32_t)(h >> 32);
+    uint64_t address = (uintptr_t)key;
+    uint32_t group = (uint32_t)((address >> GROUP_BITS) * 0x9E3779B97F4A7C15ull >> 32);
+    uint32_t place = (uint32_t)(address & ((1u << GROUP_BITS) - 1)) >> PLACE_BITS;
+    return group + place + (place << 28); /* the high bits tell neighbours apart */
 }
 
 int memo_init(struct memo *m)

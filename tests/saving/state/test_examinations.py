@@ -166,8 +166,9 @@ def test_named_tuples_are_written_as_by_the_general_handlers(check):
         buffer.append(buffer[0])
         with counting(classes, "container") as general:
             quick = image(buffer)
-        assert general.call_count == 0 and classes.is_pickled_as_named_tuple(library.Transition)
-        with (mock.patch.object(classes, "named_tuple", classes.container),
+        assert general.call_count == 1 and classes.is_pickled_as_named_tuple(library.Transition)
+        strategy = classes.named_tuple_strategy
+        with (mock.patch.object(classes, "named_tuple_strategy", lambda save: strategy(save)[:2]),
               mock.patch.object(classes, "is_pickled_as_named_tuple", lambda _: False)):
             assert image(buffer) == quick
         copy = restored(buffer)

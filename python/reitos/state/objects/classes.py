@@ -6,6 +6,7 @@ import abc
 import builtins
 import collections
 import copyreg
+import functools
 import sys
 import types
 from typing import TYPE_CHECKING, Any
@@ -23,7 +24,7 @@ from reitos.state.common.reflection import (
     slots_of,
     solid_base,
 )
-from reitos.state.common.saved_as import AS_GLOBAL, AS_MAKE, AS_REDUCE, How, make
+from reitos.state.common.saved_as import AS_GLOBAL, AS_REDUCE, BY_HANDLER, How, make
 from reitos.state.common.stored_names import to_stored
 from reitos.state.objects import class_search, numpy_objects, parts
 from reitos.wording.stored_reasons import stored_reason
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
 
 FROZEN_DICTS = [vars(builtins)["frozendict"]] if sys.version_info >= (3, 15) else []
-ALL = slice(None)
 PICKLING = "__reduce_ex__", "__reduce__", "__getstate__"
 NEW_OBJECT = vars(copyreg)["__newobj__"]
 
@@ -108,12 +108,12 @@ def container(save: Handlers, v: Any) -> How:
     return save.wrapping(v, (tp, value), how)
 
 
-def named_tuple(save: Handlers, v: Any) -> How:
-    """As container(), for a tuple without attributes. A replay buffer has many thousands."""
-    if save.deferred is not None:
-        return container(save, v)
-    nothing = None  # a constant tuple would be one object that all these share
-    return AS_MAKE, "container", (type(v), tuple, tuple.__getitem__(v, ALL)), (nothing, nothing, nothing)
+def named_tuple_strategy(save: Handlers) -> How:
+    """Returns the strategy for a tuple without attributes, of which a replay buffer has many thousands.
+
+    Its third item lets the encoder write the record of container() by itself.
+    """
+    return BY_HANDLER, functools.partial(container, save), tuple
 
 
 def is_pickled_as_named_tuple(tp: type) -> bool:

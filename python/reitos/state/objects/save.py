@@ -387,7 +387,7 @@ class Handlers:
                 return BY_REDUCE, None
             return self.with_reducer(tp, False, False)  # an inherited reducer would forget this class
         if solid is tuple and not tp.__dictoffset__ and not slots_of(tp):
-            return BY_HANDLER, functools.partial(classes.named_tuple, self)
+            return classes.named_tuple_strategy(self)
         if solid in CONTAINERS:
             return BY_HANDLER, container
         if python_class(tp):
