@@ -33,6 +33,7 @@ extension_files = files(
   '../reitos_state/detached.c', '../reitos_state/raw_descriptors.c',
   '../reitos_state/file_uses.c', '../reitos_state/open_hooks.c', '../reitos_state/use_log.c',
   '../reitos_state/memory_use.c',
+  '../reitos_state/deferred_reads.c',
   '../reitos_state/call_entries.c', '../reitos_state/call_recorder.c',
   '../reitos_state/arrow_read.c', '../reitos_state/arrow_write.c',
   '../reitos_state/enc_span.c', '../reitos_state/enc_temporaries.c', '../reitos_state/span.c',

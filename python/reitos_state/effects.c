@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "deferred_reads.h"
 
 #define NOTES_MAX 1000
 #define READS_MAX 200 /* notes on files that were read, in addition to NOTES_MAX */
@@ -181,6 +182,11 @@ static int report_read(const char *event, PyObject *args)
 {
     if (!notes || !read_watcher || !may_concern_input(event, args))
         return 0;
+    if (strcmp(event, "open") == 0 && !writes(args) && !(open_flags(args) & O_APPEND)) {
+        int taken = deferred_reads_take(PyTuple_GET_ITEM(args, 0));
+        if (taken || !read_watcher)
+            return taken < 0 ? -1 : 0;
+    }
     PyObject *called = Py_NewRef(read_watcher); /* another thread may replace it */
     PyObject *result = PyObject_CallFunction(called, "sO", event, args);
     Py_DECREF(called);

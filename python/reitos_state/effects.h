@@ -22,7 +22,7 @@ PyObject *state_watch_writes(PyObject *self, PyObject *function);
 
 /* _state.watch_reads(function): as watch_writes(), but only while notes are taken, and also before
  * a file is opened for reading, a module runs or input() is called. Most files of installed
- * packages are left out. */
+ * packages are left out, and so are the reads that deferred_reads.h takes. */
 PyObject *state_watch_reads(PyObject *self, PyObject *function);
 
 /* _state.watch_compilations(function): function(calling frame, subject, file name or None) is

@@ -60,7 +60,7 @@ static bool is_inlined(PyFrameObject *frame)
 #endif
 }
 
-static long current_offset(PyFrameObject *frame)
+long frames_current_offset(PyFrameObject *frame)
 {
 #if PY_VERSION_HEX >= 0x030b0000
     return PyFrame_GetLasti(frame);
@@ -184,7 +184,7 @@ static int on_event(PyObject *watcher, PyFrameObject *frame, int event, PyObject
         return on_call(watcher, frame);
     PyObject *offsets = PyDict_GetItem(watcher, (PyObject *)frame);
     if (offsets && (event == PyTrace_LINE || event == PyTrace_OPCODE))
-        return notify_at(watcher, "on_offset", frame, offsets, current_offset(frame));
+        return notify_at(watcher, "on_offset", frame, offsets, frames_current_offset(frame));
     if (offsets && event == PyTrace_RETURN)
         return on_return(watcher, frame, offsets, argument);
     return 0;

@@ -37,6 +37,9 @@
 PyObject *frames_call_pending(PyObject *function);
 
 /* Adds the functions to the module. Returns -1 with an exception set on failure. */
+/* Returns frame.f_lasti. */
+long frames_current_offset(PyFrameObject *frame);
+
 int frames_register(PyObject *module);
 
 #endif

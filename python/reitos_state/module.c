@@ -11,6 +11,7 @@
 #include "call_recorder.h"
 #include "data_walk.h"
 #include "dec.h"
+#include "deferred_reads.h"
 #include "detached.h"
 #include "device_buffer.h"
 #include "effects.h"
@@ -772,6 +773,7 @@ PyMODINIT_FUNC PyInit__state(void)
         interrupt_filter_register,
         open_files_register,
         file_uses_register,
+        deferred_reads_register,
         finalizers_register,
         thread_frames_register,
     };

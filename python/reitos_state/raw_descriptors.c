@@ -9,7 +9,7 @@
 
 typedef PyObject *(*fast_call)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
 
-static PyObject *records, *shown;
+static PyObject *records, *shown, *name_key;
 
 /* These modules return the descriptor to their own caller. */
 static bool passes_it_on(PyObject *name)
@@ -21,11 +21,16 @@ static bool passes_it_on(PyObject *name)
 /* Returns a new reference to the name of the module, which is empty if it is unknown. */
 static PyObject *find_caller(void)
 {
+    PyObject *own_globals = PyEval_GetGlobals();
+    PyObject *own = own_globals ? PyDict_GetItem(own_globals, name_key) : NULL;
+    if (own && PyUnicode_CheckExact(own) && !passes_it_on(own))
+        return Py_NewRef(
+            own); /* without creating frame objects, which takes longer than the call */
     PyFrameObject *frame = PyThreadState_GetFrame(PyThreadState_Get());
     PyObject *caller = NULL;
     while (frame && !caller) {
         PyObject *globals = PyObject_GetAttrString((PyObject *)frame, "f_globals");
-        PyObject *name = globals ? PyDict_GetItemString(globals, "__name__") : NULL;
+        PyObject *name = globals ? PyDict_GetItem(globals, name_key) : NULL;
         if (!name || !PyUnicode_CheckExact(name))
             caller = PyUnicode_FromString("");
         else if (!passes_it_on(name))
@@ -38,7 +43,7 @@ static PyObject *find_caller(void)
 }
 
 /* A lack of memory only loses the record, because the user's call has succeeded. */
-static void record(PyObject *table, PyObject *number)
+static void record(PyObject *number)
 {
     int fd = (int)PyLong_AsLong(number);
     struct stat st;
@@ -47,7 +52,7 @@ static void record(PyObject *table, PyObject *number)
             Py_BuildValue("KKiN", (unsigned long long)st.st_dev, (unsigned long long)st.st_ino,
                           fcntl(fd, F_GETFL) & O_ACCMODE, find_caller());
         if (entry)
-            PyDict_SetItem(table, number, entry);
+            PyDict_SetItem(records, number, entry);
         Py_XDECREF(entry);
     }
     PyErr_Clear();
@@ -58,9 +63,9 @@ static PyObject *recorded(PyObject *result)
 {
     if (result && PyTuple_Check(result)) {
         for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(result); i++)
-            record(records, PyTuple_GET_ITEM(result, i));
+            record(PyTuple_GET_ITEM(result, i));
     } else if (result) {
-        record(records, result);
+        record(result);
     }
     return result;
 }
@@ -101,6 +106,20 @@ static PyObject *on_close(PyObject *module, PyObject *const *args, Py_ssize_t co
     return ((fast_call)(void (*)(void))plain_close)(module, args, count, names);
 }
 
+/* As record(). numpy.load() asks for the number twice for each file. */
+static void record_shown(PyObject *number)
+{
+    struct stat st;
+    if (fstat((int)PyLong_AsLong(number), &st) == 0) {
+        PyObject *entry =
+            Py_BuildValue("KK", (unsigned long long)st.st_dev, (unsigned long long)st.st_ino);
+        if (entry)
+            PyDict_SetItem(shown, number, entry);
+        Py_XDECREF(entry);
+    }
+    PyErr_Clear();
+}
+
 static PyCFunction plain_fileno;
 
 static PyObject *on_fileno(PyObject *file, PyObject *unused)
@@ -112,7 +131,7 @@ static PyObject *on_fileno(PyObject *file, PyObject *unused)
     const char *name = caller ? PyUnicode_AsUTF8(caller) : NULL;
     PyErr_Clear(); /* as in record() */
     if (name && strncmp(name, "reitos.", strlen("reitos.")) != 0)
-        record(shown, number);
+        record_shown(number);
     Py_XDECREF(caller);
     return number;
 }
@@ -156,7 +175,8 @@ static int install_all(void)
     PyObject *io = definition ? PyImport_ImportModule("_io") : NULL;
     PyObject *file_type = io ? PyObject_GetAttrString(io, "FileIO") : NULL;
     Py_XDECREF(io);
-    shown = file_type ? PyDict_New() : NULL;
+    name_key = file_type ? PyUnicode_InternFromString("__name__") : NULL;
+    shown = name_key ? PyDict_New() : NULL;
     records = shown ? PyDict_New() : NULL;
     if (records) {
         install(definition->m_methods);

@@ -6,7 +6,7 @@
  * watch_raw_descriptors() returns two dicts. From then on, the first maps each such number to the
  * tuple (device, inode, access mode, name of the calling module). os.close() removes an entry. One
  * that was closed in another way stays, so the reader must compare it with the open descriptor. The
- * second has the same for the numbers that a file object's fileno() has returned outside REITOS.
+ * second has (device, inode) for the numbers that a file's fileno() has returned outside REITOS.
  *
  * The definitions of the functions are changed instead of the module's attributes, so they keep
  * their identity and add no frame. Their hashes change. Their results and errors stay as they were.

@@ -174,7 +174,7 @@ class Autosaver:
         ranks.follow_groups(self._add_step_hook)
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
-        recorder = Recorder(self._file_recorder.activity, files.data)
+        recorder = Recorder(self._file_recorder.activity, files.data, host.is_script)
         recorder.install()
         recorder.lookups.written.subscribe(lambda path, cause: file_guard.note_state_file(_active, path, cause))
         cells.watch.data = os.path.join(files.data, "")

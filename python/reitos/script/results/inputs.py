@@ -8,6 +8,7 @@ use is in doubt matches nothing.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import time
@@ -88,8 +89,11 @@ class InputWatch:
         return path != self._folder and self._rules.may_travel(path)
 
     def _on_use(self, use: Use, path: str, earlier: Fingerprint | None) -> None:
-        if use in (Use.READ, Use.CONNECT) and len(self._opened) < READS_MAX and os.access(path, os.F_OK):
+        if use in (Use.READ, Use.CONNECT) and os.access(path, os.F_OK):
             self._opened.add(os.path.abspath(path))
+        if len(self._opened) >= READS_MAX:
+            with contextlib.suppress(ValueError):  # another thread has just done so
+                self._recorder.followers.remove(self._on_use)
 
     def update(self) -> dict[str, Any]:
         """Adds what the run has imported and read. Returns all inputs."""
@@ -97,8 +101,6 @@ class InputWatch:
                    if package != "__mp_main__" and module_files.is_users_code(path)}
         for path in sorted({*self._opened, *map(os.path.normpath, modules)} - self.found.read):
             self._add_read(path)
-        if len(self._opened) >= READS_MAX and self._on_use in self._recorder.followers:
-            self._recorder.followers.remove(self._on_use)
         return self.found.encode()
 
     def on_continued(self, fields: dict[str, Any]) -> None:

@@ -18,7 +18,7 @@ RAW = Patch("os.open, os.dup, os.pipe, os.close, FileIO.fileno and similar funct
 
 _hosts: dict[int, tuple[int, int]] = {}  # the device and inode of each
 _raw: dict[int, tuple[int, int, int, str]] = {}
-_shown: dict[int, tuple[int, int, int, str]] = {}  # by fileno()
+_shown: dict[int, tuple[int, int]] = {}  # by fileno()
 
 
 def descriptors() -> Iterator[tuple[int, os.stat_result]]:
@@ -57,7 +57,7 @@ def is_hosts(fd: int, status: os.stat_result) -> bool:
 
 def was_shown(fd: int, status: os.stat_result) -> bool:
     """Returns whether a file object has given the program this number."""
-    return _shown.get(fd, ())[:2] == (status.st_dev, status.st_ino)
+    return _shown.get(fd) == (status.st_dev, status.st_ino)
 
 
 def find_receiver(fd: int, status: os.stat_result) -> str | None:

@@ -34,6 +34,11 @@ class Lookups:
         self._folders = set()
         self._count = 0
 
+    @property
+    def is_full(self) -> bool:
+        """Whether no further lookup is noted."""
+        return self._count >= LOOKUPS_MAX
+
     def admit(self) -> bool:
         """Counts a lookup, and returns whether it is worth noting."""
         self._count += 1

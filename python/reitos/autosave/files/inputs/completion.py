@@ -40,6 +40,7 @@ class Completion:
 
     def capture(self) -> dict[str, Any]:
         recorder = self._recorder
+        recorder.take_deferred()
         recorder.adopt_summary()
         record = recorder.record
         self._drop_outputs()

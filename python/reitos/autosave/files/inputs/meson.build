@@ -3,6 +3,7 @@ module_files = files(
   'arguments.py',
   'changed.py',
   'completion.py',
+  'deferred_reads.py',
   'file_changes.py',
   'file_states.py',
   'lines.py',

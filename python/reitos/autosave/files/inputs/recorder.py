@@ -3,10 +3,12 @@
 The audit hook (reitos_state/effects.c) and variable_reads.py report each read in the thread that makes it, and
 unaudited.py reports those of native code and workers. A new file costs one stat(), and the first small ones are
 copied. Digests and listings wait for a savepoint (completion.py), which also ends the recording of the loop's
-samples. A file that the cell writes is no input.
+samples. A file that the cell writes is no input. Where a site reads many files, only the stat() happens at once
+(deferred_reads.py).
 
 The record has what a plan needs: the inputs of the set-up. A job's step and a result depend on the whole run,
 so they are *followers*, which get every use.
+Followers join before the run starts, and no read is deferred until the last one has left.
 
 Within a cell the first read of an input counts, and a later cell's read replaces it. Each version of a notebook
 has a summary of the record, so that it outlasts the kernel.
@@ -21,6 +23,7 @@ import genericpath
 import os
 import pathlib
 import sys
+import threading
 import types
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -30,6 +33,7 @@ from reitos.autosave.files import databases, module_files
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.files.checks.state_files import Lookups
 from reitos.autosave.files.inputs import file_states, variable_reads
+from reitos.autosave.files.inputs.deferred_reads import DeferredReads, Entry
 from reitos.autosave.files.inputs.file_states import SETTINGS_NAME, SMALL_BYTES, FileState, FolderState
 from reitos.autosave.files.inputs.record import Record, Variable
 from reitos.autosave.files.inputs.sites import LOOP, SET_UP, RunningCall, Site, Sites
@@ -43,6 +47,7 @@ from reitos.state.process import environment
 
 ENTRIES_MAX = 250_000
 SITES_PER_INPUT_MAX = 8
+SAMPLES_MAX = 50_000  # deferred reads of the loop whose paths are kept for read_paths()
 VARIABLE_READS_MAX = 1000  # of one variable in a cell; further reads cost almost nothing
 COPIED_BYTES_MAX = 1 << 20  # for settings files, and again for other files
 COPY_BYTES_MIN = 8 << 10  # each copy counts as at least this, which limits their number
@@ -104,7 +109,7 @@ def _is_runtime_file(path: str, project: str) -> bool:
 class Recorder:
     """Follows the cells of `activity`. `data` is the data folder."""
 
-    def __init__(self, activity: FileActivity, data: str) -> None:
+    def __init__(self, activity: FileActivity, data: str, is_script: bool = False) -> None:
         self.record = Record()
         self.sites = Sites()
         self.lookups = Lookups()
@@ -113,6 +118,9 @@ class Recorder:
         self.is_active = False
         self.followers: list[Follower] = []
         self.unaudited = UnauditedUses(self.sites, self._on_unaudited)
+        self._is_script = is_script
+        self._deferred = DeferredReads()
+        self._samples: list[str] = []
         self._pid = os.getpid()
         self._project = os.readlink("/proc/self/cwd") + os.sep  # it may lie in a folder such as /usr/src
         self._data = os.path.join(data, "")
@@ -131,6 +139,7 @@ class Recorder:
         global current
         current = self
         READS.install(_state.watch_reads, self._on_event)
+        self._deferred.install()
         self.unaudited.install()
         native_writes.announced.subscribe(self._on_native_write)
         for name in "exists", "isfile":
@@ -147,6 +156,11 @@ class Recorder:
     def _end(self) -> None:
         self.unaudited.end()
         self.is_active = False
+        if self._deferred.log and not self._is_script:  # a script takes no further savepoint
+            with READS.recording():
+                self.take_deferred()
+        self._deferred.clear()
+        self._samples = []
         self.sites.close()
         self.lookups.clear()
         self._seen = set()
@@ -179,6 +193,8 @@ class Recorder:
 
     def resume(self, saved: Record) -> None:
         """Takes the inputs of a savepoint as those that the running cell has read."""
+        self.take_deferred()
+        self._deferred.clear()
         self.record.update(saved)
         self._seen.update(saved.files, saved.folders)
         self._variable_reads.update(dict.fromkeys(saved.variables, 1))
@@ -187,7 +203,8 @@ class Recorder:
 
     def read_paths(self) -> list[str]:
         """Returns the recorded files and folders, and the first ones that the running loop has read."""
-        return [*self.record.files.copy(), *self.record.folders.copy(), *self._seen.copy()]
+        return [*self.record.files.copy(), *self.record.folders.copy(), *self._seen.copy(), *self._samples,
+                *self._deferred.log.copy()]
 
     def _add_site(self, entry: Variable | FileState | FolderState, site: Site) -> None:
         if site in entry.sites:
@@ -265,6 +282,53 @@ class Recorder:
             site = self.sites.current(caller)
             site.reads += 1
             self._on_read(use, path, site)
+            if event == "open" and not self.followers:
+                self._consider_deferring(path, site)
+
+    def _consider_deferring(self, path: object, site: Site) -> None:
+        """Lets the audit hook handle the site's next reads alone, if there are many."""
+        if not isinstance(path, (str, bytes)) or threading.get_ident() != threading.main_thread().ident:
+            return
+        if self._is_needless(site):
+            self._deferred.ignore(site)
+        elif self._deferred.has_no_space_for(site) and self._locate(path):
+            self.overflowed.add(site)
+            self._deferred.ignore(site)
+        else:
+            self._deferred.count(site, path)
+
+    def _is_needless(self, site: Site) -> bool:
+        """Returns whether the site's reads concern neither the record nor the search for state files."""
+        return site.reads_samples and self.lookups.is_full
+
+    def take_deferred(self) -> None:
+        """Records all deferred reads, apart from the loop's samples. Call it before the record is saved."""
+        for path in list(self._deferred.log):
+            entry = self._deferred.log.pop(path, None)
+            if entry is None:  # another thread has taken it
+                continue
+            if path in self.record.files or not all(site.reads_samples for site in entry[2:]):
+                self._record_deferred(path, entry)
+                continue
+            if self.lookups.admit() and path not in self._written:
+                self.lookups.note_file(path)
+            if len(self._samples) < SAMPLES_MAX:
+                self._samples.append(path)
+        self._deferred.ignore_where(self._is_needless)
+
+    def _take_deferred_of(self, path: str) -> None:
+        """Records the file's deferred reads, which have preceded the use that is being handled."""
+        if entry := self._deferred.log.pop(path, None):
+            self._record_deferred(path, entry)
+
+    def _record_deferred(self, path: str, entry: Entry) -> None:
+        if not self._may_be_input(path):
+            return
+        if self.lookups.admit() and path not in self._written:
+            self.lookups.note_file(path)
+        size, mtime_ns, *sites = entry
+        for site in sites:
+            self._record_read(Use.READ, path, site, FileState(size, mtime_ns))
 
     def _on_unaudited(self, use: Use, path: str, state: FileState, site: Site) -> None:
         if use is Use.READ and site.reads_samples and not self.followers:
@@ -309,16 +373,21 @@ class Recorder:
             return None
         try:
             path = os.path.abspath(os.fsdecode(given))
-            folder = path.rpartition(os.sep)[0] or path
-            if folder not in self._input_folders:
-                if len(self._input_folders) >= ENTRIES_MAX:
-                    self._input_folders = {}
-                self._input_folders[folder] = file_states.is_input_folder(folder)
         except (OSError, ValueError):  # the working directory is gone, or the call will refuse the path
             return None
-        if path.startswith(self._data) or not self._input_folders.get(folder):
-            return None
-        return path
+        return path if self._may_be_input(path) else None
+
+    def _may_be_input(self, path: str) -> bool:
+        """Returns whether an absolute path lies in a place that holds inputs."""
+        folder = path.rpartition(os.sep)[0] or path
+        if folder not in self._input_folders:
+            if len(self._input_folders) >= ENTRIES_MAX:
+                self._input_folders = {}
+            try:
+                self._input_folders[folder] = file_states.is_input_folder(folder)
+            except (OSError, ValueError):  # as in _locate()
+                return False
+        return self._input_folders.get(folder, False) and not path.startswith(self._data)
 
     def _note_write(self, given: object) -> None:
         if path := self._drop_output(given):
@@ -329,6 +398,7 @@ class Recorder:
         path = self._locate(given)
         if path is None:
             return None
+        self._take_deferred_of(path)
         if len(self._written) < ENTRIES_MAX:
             self._written.add(path)
         if self.record.files.pop(path, None):
@@ -342,6 +412,10 @@ class Recorder:
         path = self._locate(given)
         if path is None:
             return
+        self._take_deferred_of(path)
+        self._record_read(use, path, site, earlier)
+
+    def _record_read(self, use: Use, path: str, site: Site, earlier: FileState | None) -> None:
         if path in self._seen:
             if known := self.record.files.get(path) or self.record.folders.get(path):
                 self._add_site(known, site)
@@ -389,5 +463,8 @@ class Recorder:
         """Records the existing files among the words as inputs of the set-up."""
         for word in words:
             path = self._locate(word)
-            if path is not None and path not in self.record.files and os.path.isfile(path):
+            if path is None:
+                continue
+            self._take_deferred_of(path)
+            if path not in self.record.files and os.path.isfile(path):
                 self._note_file(path, SET_UP)

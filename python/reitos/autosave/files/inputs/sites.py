@@ -27,7 +27,8 @@ Loop = tuple[types.CodeType, ast.For | ast.While]
 @dataclass(eq=False)
 class Site:
     calls: list[tuple[types.CodeType, int, int]]  # each frame's code, instruction offset and line
-    reads: int = 0
+    key: bytes = b""  # identifies the stack, if this is a site of the running cell
+    reads: int = 0  # without the deferred ones (deferred_reads.py)
     has_repeated: bool = False
     is_in_loop: bool = False
     may_feed_loop: bool = False  # also if it lies in an outer loop, and so belongs to the set-up
@@ -79,11 +80,19 @@ def _lies_in(site: Site, code: types.CodeType, loop: ast.For | ast.While) -> boo
     return False
 
 
+def _list_calls(frame: types.FrameType | None) -> list[tuple[types.CodeType, int, int]]:
+    calls: list[tuple[types.CodeType, int, int]] = []
+    while frame is not None and len(calls) < DEPTH_MAX:
+        calls.append((frame.f_code, frame.f_lasti, frame.f_lineno or 0))
+        frame = frame.f_back
+    return calls
+
+
 class Sites:
     """The sites of the running cell. Any thread may call current()."""
 
     def __init__(self) -> None:
-        self._known: dict[tuple[int, ...], Site] = {}
+        self._known: dict[bytes, Site] = {}
         self._last_loop: tuple[types.CodeType, int] | None = None  # the outermost one of the last savepoint
 
     def current(self, caller: types.FrameType) -> Site:
@@ -92,17 +101,11 @@ class Sites:
         main = threading.main_thread().ident or 0
         if threading.get_ident() != main:
             frame = _state.current_frames().get(main)
-        frames: list[types.FrameType] = []
-        places: list[int] = []
-        while frame is not None and len(frames) < DEPTH_MAX:
-            frames.append(frame)
-            places += id(frame.f_code), frame.f_lasti
-            frame = frame.f_back
-        key = tuple(places)
+        key = _state.stack_key(frame)
         if key not in self._known:
             if len(self._known) >= SITES_MAX:
                 return SET_UP
-            self._known[key] = Site([(each.f_code, each.f_lasti, each.f_lineno or 0) for each in frames])
+            self._known[key] = Site(_list_calls(frame), key)
         return self._known[key]
 
     def has_stayed_in_loop(self, calls: list[RunningCall]) -> bool:
@@ -125,5 +128,6 @@ class Sites:
         """Releases the cell's code. Its sites keep their verdicts."""
         for site in list(self._known.values()):
             site.calls = []
+            site.key = b""
         self._known = {}
         self._last_loop = None
