@@ -1,5 +1,6 @@
 #include "deferred_reads.h" /* first, for Python.h */
 
+#include <frameobject.h>
 #include <stdbool.h>
 #include <sys/stat.h>
 #include <unistd.h>

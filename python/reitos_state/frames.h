@@ -36,10 +36,10 @@
 /* Calls `function` from one of Python's pending calls, which must run no traced code. */
 PyObject *frames_call_pending(PyObject *function);
 
-/* Adds the functions to the module. Returns -1 with an exception set on failure. */
 /* Returns frame.f_lasti. */
 long frames_current_offset(PyFrameObject *frame);
 
+/* Adds the functions to the module. Returns -1 with an exception set on failure. */
 int frames_register(PyObject *module);
 
 #endif
