@@ -4,6 +4,7 @@
 
 #include "device_buffer.h"
 #include "mapping.h"
+#include "state/pages.h"
 
 struct extent { /* where an array's elements are */
     const char *low;
@@ -65,6 +66,9 @@ static bool is_foreign(const struct np_array *a)
 {
     while (a->base && np_is_array(a->base))
         a = (const struct np_array *)a->base;
+    /* pyarrow's to_pandas() allocates a frame's blocks, and may also lend the bytes of a file. */
+    if (a->base && PyCapsule_IsValid(a->base, "arrow::Buffer"))
+        return !pages_is_private(a->data);
     return a->base ? mapping_foreign(a->base) : !(a->flags & NP_OWNDATA);
 }
 

@@ -49,6 +49,19 @@ struct scan {
 #define PAGE_PRESENT (1ull << 3)
 #define PAGE_SWAPPED (1ull << 4) /* also one that is watched and has never been used */
 
+#define MAP_ENTRY_PRESENT (1ull << 63)
+#define MAP_ENTRY_SHARED (1ull << 61) /* or of a file */
+
+bool pages_is_private(const void *a)
+{
+    uint64_t entry;
+    autofd int map = open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC);
+    off_t at = (off_t)((uintptr_t)a / PAGES_SIZE * sizeof entry);
+    if (map < 0 || pread(map, &entry, sizeof entry, at) != (ssize_t)sizeof entry)
+        return false;
+    return (entry & (MAP_ENTRY_PRESENT | MAP_ENTRY_SHARED)) == MAP_ENTRY_PRESENT;
+}
+
 struct pages {
     int uffd, map;
 };

@@ -16,6 +16,7 @@
 #ifndef REITOS_STATE_PAGES_H
 #define REITOS_STATE_PAGES_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <unistd.h>
@@ -23,6 +24,10 @@
 #include "base/err.h"
 
 #define PAGES_SIZE ((size_t)getpagesize())
+
+/* Whether the address is in resident memory that is neither shared nor a file's. False if unknown.
+ */
+bool pages_is_private(const void *a);
 
 struct pages;
 /* ERR_UNSUPPORTED: an older Linux, or a container that forbids it. */

@@ -127,6 +127,21 @@ def incremental_saves():
         assert session.changed() == {name}
 
 
+def blocks_from_arrow():
+    """to_pandas() allocates them, so their pages are tracked although NumPy does not own them."""
+    import numpy as np
+    import pyarrow as pa
+    frame = pa.table({"a": np.zeros(MIB), "b": np.ones(MIB)}).to_pandas()
+    session = Session(frame=frame)
+    assert session.run("pass") >= 16
+    assert session.run("frame.head()") < 0.1
+    block = frame._mgr.blocks[0].values
+    for position in (0, 0), (0, MIB // 2), (-1, -1):
+        assert not session.changed()
+        block[position] = 7
+        assert session.changed() == {"frame"}
+
+
 def memory_is_freed():
     import numpy as np
     import polars as pl

@@ -333,7 +333,8 @@ def check_plans():
     assert plan(new, Buffer(1995, 10, 10, False)) == ([1, 0], 10, False)  # partly shared
     assert plan(new, rewritten) == ([0, 0], 300, True)  # gradients beside parameters
     assert plan(Buffer(0, 100, 100, False)) == ([0], 100, True)
-    assert plan(new, resident=600, available=10_000) == ([0], 100, False)
+    assert plan(new, resident=600, available=10_000) == ([1], 0, False)
+    assert plan(new, resident=1200, available=10_000) == ([0], 100, False)
     assert plan(new, available=250) == ([0], 100, False)  # a second copy of the process would not fit
     assert plan(new, available=199) is None
     assert plan(new, held=100) == plan(new, available=100, held=100) == ([0], 100, False)

@@ -23,10 +23,11 @@ import notebooks
 from columns import resident_and_snapshots
 from cuda_double import ML_PYTHON
 from daemon import Daemon
-from drivers import PlainKernel, ReitosKernel, ReitosServer
+from drivers import TIMEOUT_S, PlainKernel, ReitosKernel, ReitosServer
 from live_notebook import Notebook
 from real_code import notebook_runs
 from servers import MIB, Reitos, cpu_ns
+from waiting import wait_until
 
 Row = tuple[str, str, str, str, float]
 
@@ -135,6 +136,13 @@ def read_cpu_with_children(pid: int) -> float:
     return own + (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
+def is_saved(kernel: ReitosKernel) -> bool:
+    """Asks the server, because `%reitos status` would add to the kernel's CPU time."""
+    report = kernel.server.client.api("GET", f"reitos/api/kernels/{kernel.id}/status").json()["report"]
+    assert not report["failure"] and not report["unsaved"], report
+    return report["durable"] and report["compared"] and not report["capturing"]
+
+
 def run_frame(kernel: PlainKernel | ReitosKernel, file: str) -> tuple[float, float]:
     """Returns the CPU seconds and the peak MiB, until everything is saved and checked."""
     pid, done = kernel.pid, threading.Event()
@@ -148,7 +156,7 @@ def run_frame(kernel: PlainKernel | ReitosKernel, file: str) -> tuple[float, flo
                 assert not output.error, output.error
                 time.sleep(PAUSE_S)
             if isinstance(kernel, ReitosKernel):
-                kernel.settle()
+                wait_until(lambda: is_saved(kernel), "the last save", TIMEOUT_S, interval=0.1)
         finally:
             done.set()
     return read_cpu_with_children(pid) - started, max(sampled.result(), kernel.peak_bytes()) / MIB

@@ -24,7 +24,7 @@ from reitos.state.common import cuda_driver, host_memory
 from reitos.state.daemon import sender
 
 AVAILABLE_SHARE = 0.5  # of the available memory; the rest is for the next cell and for other processes
-CLONED_SHARE_MIN = 0.2  # of the process's memory
+CLONED_SHARE_MIN = 0.1  # of the process's memory
 ANONYMOUS = re.compile(rb"^(\w+)-(\w+) r..p \w+ 00:00 0 ", re.M)
 DEVICE = re.compile(rb" /dev/(?!zero|shm/)|\[io_uring\]|\[aio\]")  # these may write to pinned pages
 
