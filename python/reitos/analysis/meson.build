@@ -8,6 +8,7 @@ analysis_files = files(
   'names.py',
   'own_warnings.py',
   'parsing.py',
+  'plain_cells.py',
   'source.py',
 )
 foreach f : analysis_files

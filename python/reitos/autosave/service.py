@@ -261,10 +261,15 @@ class Autosaver:
         self._armed = None
         if armed and self._starts_plainly(armed):
             armed = None
+        if armed:
+            self._cells.note_other_code()
         self._file_recorder.is_continued = armed is not None
         can_observe = self._host.can_observe(info)
         is_wanted = self.observer or self.interval and not self._saver.off
         if not armed and not (is_wanted and info.store_history and can_observe):
+            return
+        if not armed and self._needs_no_savepoints():
+            self.savepoints.has_just_finished = False
             return
         self.info = info
         if armed and armed.cell_id and self._is_in_other_cell:
@@ -288,6 +293,12 @@ class Autosaver:
         if self.interval and not self._timer_is_set:
             self._timer_is_set = True
             self._host.timer.schedule(self._set_timer)
+
+    def _needs_no_savepoints(self) -> bool:
+        """Returns whether the cell has no place for a savepoint, and concerns no earlier run or batch."""
+        if not self._cells.is_plain or self.observer or BATCH in self._request_part("metadata"):
+            return False
+        return not self.savepoints.has_unfinished
 
     def _transform(self, tree: Any) -> Any:
         if _active is None or not runs_on(self._loop):

@@ -11,11 +11,13 @@ import types
 from collections.abc import Callable
 from typing import Any
 
+from reitos.analysis import plain_cells
 from reitos.autosave.saving.timeline.savepoints import Savepoints
 from reitos.autosave.service import Autosaver
 from reitos.kernel import failed_frames
 from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
+from reitos.kernel.quiet_process import QuietProcess
 from reitos.kernel.status_file import StatusFile
 from reitos.resources import gate
 from reitos.state.common.command_cells import ONLY_COMMAND
@@ -125,10 +127,15 @@ class RequestEvents:
         if outlook is Outlook.LONG:  # after a crash in this save, the cell must not run on older variables
             self._mark.set_request(request_id)
         self._scheduler.before_request(request, outlook)
+        self._cells.is_plain = False
+        if (request.get("content") or {}).get("silent"):
+            self._cells.note_other_code()
         self._mark.set_request(request_id)
         self._status_file.record_request(request_id)
 
     def on_post_execute(self) -> None:
+        if self._cells.silent or not runs_on(self._loop):
+            self._cells.note_other_code()
         if self._cells.silent and runs_on(self._loop):
             self._cells.busy = False
             self._saver.stranded.watch()
@@ -143,12 +150,38 @@ class CellStart:
         self._loop, self._changes, self._cells, self._notices = loop, changes, cells, notices
         self._recovery, self._autosave = recovery, autosave
         self._final_save, self._outcome = final_save, outcome
+        self._process = QuietProcess(shell, loop)
+        cells.surroundings.is_quiet = self._is_quiet
+
+    def _is_quiet(self) -> bool:
+        """Returns whether only the kernel's own code can run until the next cell's first statement."""
+        if self._changes.late is not None or self._recovery.deferred or self._recovery.unloaded.capture():
+            return False  # loading a variable may run any code
+        if restored_threads.are_pending() or failed_frames.are_held():
+            return False
+        return runs_on(self._loop) and self._process.is_quiet()
+
+    def _is_plain(self, info: Any) -> bool:
+        """Returns whether the surroundings are known, and stay as they are during this request."""
+        if not info.store_history or not runs_on(self._loop) or self._cells.watch.active:
+            return False
+        if self._cells.surroundings.find_current() is None:
+            return False
+        if (self._shell.kernel.get_parent("shell").get("content") or {}).get("user_expressions"):
+            return False
+        source = getattr(info, "transformed_cell", None) or info.raw_cell
+        if not plain_cells.is_plain(source, self._shell.user_ns):
+            return False
+        return not plain_cells.may_show(source) or self._process.shows_quietly()
 
     def on_pre_run_cell(self, info: Any) -> None:
         only_reads = bool(ONLY_COMMAND.fullmatch(info.raw_cell))
         self._cells.source, self._cells.began = info.raw_cell, (time.time(), time.monotonic())
         folder_walks.unchanged_since = time.time()
         self._cells.silent = False
+        self._cells.is_plain = self._is_plain(info)
+        if not self._cells.is_plain:
+            self._cells.note_other_code()
         self._final_save.catch_sigterm()
         if info.store_history and not only_reads and runs_on(self._loop):
             failed_frames.release(self._shell, info.raw_cell)

@@ -37,14 +37,17 @@ def _is_out_of_gpu_memory(error: BaseException) -> bool:
     return any(ERROR_TEXT.search(text) for text in error.args if type(text) is str)
 
 
+def are_held() -> bool:
+    """Returns whether the last error is one that release() forgets."""
+    last = getattr(sys, "last_value", None)
+    return isinstance(last, BaseException) and any(map(_is_out_of_gpu_memory, _list_causes(last)))
+
+
 def release(shell: Any, source: str) -> None:
     """Forgets the last error if a GPU ran out of memory, unless the cell with this source debugs it."""
-    last = getattr(sys, "last_value", None)
-    if not isinstance(last, BaseException):
+    if not are_held() or DEBUGS.search(source):
         return
-    errors = _list_causes(last)
-    if not any(map(_is_out_of_gpu_memory, errors)) or DEBUGS.search(source):
-        return
+    errors = _list_causes(vars(sys)["last_value"])
     placement.drop_locals_of_last_error()
     # A cleared frame still refers to its function, and so to the variables of a closure.
     for error in errors:

@@ -163,6 +163,7 @@ class KernelKeeper(Keeper):
         pauses = pause_request.PauseRequests(self.app, cells, self.saver, self.autosave)
         hooks.add_request(kernel, "control", pause_request.REQUEST, pauses.on_request)
         hooks.follow_comms(kernel, cells, self.scheduler)
+        hooks.follow_reading(kernel, cells)
         hooks.flush_before_shutdown(kernel, loop, cells, self.saver, self.final_save)
         hooks.load_before_reading(kernel, loop, self.changes, self.recovery)
         self.autosave.install(transcript)

@@ -126,6 +126,15 @@ def follow_comms(kernel: Any, cells: CellTracker, scheduler: SaveScheduler) -> N
     _wrap([kernel.shell_handlers], COMM_REQUESTS, handle)
 
 
+def follow_reading(kernel: Any, cells: CellTracker) -> None:
+    """Notes the requests that run code without a cell, as a completion does when it evaluates a property."""
+    def handle(handler: Handler, *args: Any) -> Any:
+        cells.note_other_code()
+        return handler(*args)
+
+    _wrap(_both_channels(kernel), READING_REQUESTS, handle)
+
+
 def load_before_reading(kernel: Any, loop: asyncio.AbstractEventLoop, changes: Changes,
                         recovery: Recovery) -> None:
     def handle(handler: Handler, *args: Any) -> Any:

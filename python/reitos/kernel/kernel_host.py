@@ -27,6 +27,14 @@ DISPLAYS = Patch("The display publisher's hooks",
                  "In a continued cell, an update creates a display that the cell lacks.")
 
 
+def _pass_through(loop: Any, times: int, passed: threading.Event) -> None:
+    """Sets the event once the loop has turned so many times."""
+    if times:
+        loop.add_callback(_pass_through, loop, times - 1, passed)
+    else:
+        passed.set()
+
+
 class OutputThreadTimer:
     """A Timer on the thread with which ipykernel sends output."""
 
@@ -137,14 +145,7 @@ class KernelHost(Host):
         thread = getattr(self.app, "shell_channel_thread", None)
         if thread is not None:
             passed = threading.Event()
-
-            def pass_through(times: int) -> None:
-                if times:
-                    thread.io_loop.add_callback(pass_through, times - 1)
-                else:
-                    passed.set()
-
-            pass_through(REPLY_PASSES)
+            _pass_through(thread.io_loop, REPLY_PASSES, passed)
             passed.wait(seconds)
         sent.wait(seconds)
 

@@ -22,6 +22,7 @@ kernel_files = files(
   'resume.py',
   'status_file.py',
   'native_readers.py',
+  'quiet_process.py',
   'stepping_aside.py',
   'subshells.py',
   'timed_cells.py',

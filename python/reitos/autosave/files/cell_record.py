@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos.autosave.files import file_clock, named_files, unseen_changes, write_counter
-from reitos.autosave.files.activity import FileActivity, Files, regular_files
+from reitos.autosave.files.activity import DescriptorChanges, FileActivity, Files, regular_files
 from reitos.state.common.audit_events import Note
 from reitos.state.common.ignored_paths import is_output
 
@@ -57,16 +57,22 @@ class FileRecorder:
     def end(self) -> None:
         self.activity.end()
 
-    def record(self, roots: list[object]) -> dict[str, Any]:
-        """Returns the field `files`. Call it after end(), with the cell's code and variables as `roots`."""
+    def record(self, roots: list[object], is_plain: bool = False) -> dict[str, Any]:
+        """Returns the field `files`. Call it after end(), with the cell's code and variables as `roots`.
+
+        is_plain: no code has run that could open or close a file.
+        """
         if self._record is None:
-            self._record = self._examine(roots)
+            self._record = self._examine(roots, is_plain)
         return self._record
 
-    def _examine(self, roots: list[object]) -> dict[str, Any]:
+    def _examine(self, roots: list[object], is_plain: bool) -> dict[str, Any]:
         activity = self.activity
         named, places = named_files.find(roots)
-        descriptors = activity.compare_descriptors()
+        if is_plain and not activity.may_have_written():
+            descriptors = DescriptorChanges(set(), set(), set())
+        else:
+            descriptors = activity.compare_descriptors()
         # A native handle that cannot be saved usually keeps its input open, however it found the path.
         possible_inputs = {*named, *activity.read_paths(), *descriptors.new_inputs}
         used = regular_files(filter(self._is_users, possible_inputs | descriptors.writable_before))

@@ -57,7 +57,7 @@ def of_process(ignored_thread: int | None) -> int | None:
     """Returns a count that changes when any other thread or a reaped child writes; None if unknown."""
     task = f"self/task/{ignored_thread}"
     for _ in range(ATTEMPTS_MAX):
-        ignored = _read(task)
+        ignored = ignored_thread and _read(task)
         is_held = _lock.acquire(timeout=LOCK_S)
         try:
             total = _read("self")
@@ -67,6 +67,6 @@ def of_process(ignored_thread: int | None) -> int | None:
                 _lock.release()
         if not total:  # every kernel has written something, so 0 is from a sandbox that does not count
             return None
-        if ignored == _read(task):
+        if not ignored_thread or ignored == _read(task):
             return _without_undo_logs(total - ours - (ignored or 0))
     return None

@@ -61,6 +61,11 @@ def start(replaces_state: bool = False) -> None:
         threading.Thread.start(thread)
 
 
+def are_pending() -> bool:
+    """Returns whether the next cell may start a thread."""
+    return bool(_pending)
+
+
 def never_start() -> None:
     """Keeps all threads pending, in a process that only checks whether a state loads."""
     global _deferrals

@@ -228,6 +228,8 @@ PARTS = ("failures",  # captured last
          "modules", "lazy_submodules", "own_modules", "running", "warnings", "logging", "decimal",
          "interpreter", "process", *STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout",
          "nested_loops", "settings", "excluded", "included", "kept", "inputs_read")
+# A lease sets variables and moves a GPU's state, and the end of a cell updates its inputs.
+SET_BY_KERNEL = "environment", "cuda_random", "cuda_seeds", "cudnn_dropout", "inputs_read", "failures"
 # The library whose adapter has the part's functions.
 IN_ADAPTERS = {"backend": "matplotlib", "figures": "matplotlib", "matplotlib": "matplotlib",
                "numpy_options": "numpy", "pandas_options": "pandas", "sklearn": "sklearn",
@@ -263,6 +265,15 @@ def capture(shell=None):
     if shell is not None:
         state["shell"] = shell_state.capture_shell(shell)
     return state
+
+
+def renew(state, shell):
+    """Returns what capture() would, given its last result, if only the kernel's own code has run since."""
+    state = dict(state)
+    for part in SET_BY_KERNEL:
+        state[part] = capture_setting(part, CAPTURES[part])
+    state["shell"] = shell_state.capture_shell(shell, state["shell"]["aliases"])
+    return {part: state[part] for part in (*CAPTURES, "shell") if state.get(part) is not None}
 
 
 def libraries(state):

@@ -41,7 +41,9 @@ def capture(inputs: list[Any]) -> dict[str, Any]:
     global _archive
     if inputs[:len(_archive.inputs)] != _archive.inputs:  # after %reset or `%reitos forget --sources`
         _archive = Archive()
-    recent = list(itertools.takewhile(lambda source: type(source) is str, inputs[len(_archive.inputs):]))
+    recent = inputs[len(_archive.inputs):]
+    if set(map(type, recent)) != {str}:
+        recent = list(itertools.takewhile(lambda source: type(source) is str, recent))
     if sum(map(len, recent)) > RECENT_MAX:
         _archive.extend(recent)
     count = len(_archive.inputs)

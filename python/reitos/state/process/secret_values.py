@@ -10,7 +10,6 @@ stored. Keys in older images have only the label.
 
 from __future__ import annotations
 
-import functools
 import json
 import os
 import re
@@ -251,8 +250,14 @@ class Concealer:
     def __init__(self, namespace: dict[str, Any]) -> None:
         _scan_environment(namespace)
         _adopt_file_secrets(namespace)
-        self._is_literal = functools.cache(lambda value: _is_in_source(value, namespace))
+        self._namespace = namespace
+        self._literals: dict[str, bool] = {}
         self._holders: dict[str, set[str]] = {}
+
+    def _is_literal(self, value: str) -> bool:
+        if value not in self._literals:
+            self._literals[value] = _is_in_source(value, self._namespace)
+        return self._literals[value]
 
     def option(self) -> tuple[tuple[bytes, ...], Callable[..., Any]]:
         """The encoder's option "secrets" (enc.h)."""

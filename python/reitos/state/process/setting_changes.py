@@ -22,7 +22,10 @@ OPTIONS = {
 LIST_ONLY_CHANGES = {"pandas_options", "matplotlib"}  # the others also list their defaults
 
 
-def capture() -> dict[str, Any]:
+def capture(now: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Returns the parts that changes_since() compares. `now` is a current result of ambient.capture()."""
+    if now is not None:
+        return {part: now.get(part) for part in (*STREAMS, *OPTIONS)}
     return {part: capture_setting(part, ambient.CAPTURES[part]) for part in (*STREAMS, *OPTIONS)}
 
 

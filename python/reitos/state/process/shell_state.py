@@ -20,14 +20,19 @@ FUTURE = functools.reduce(operator.or_, (
 DEBUG = Patch("shell.debugger", "After a restore, lets %debug explain that stack frames are gone.")
 
 
-def capture_shell(shell: Any) -> dict[str, Any]:
+def capture_shell(shell: Any, aliases: list[tuple[str, str]] | None = None) -> dict[str, Any]:
     """Sources of cells and their count. Results are names (_3); which of them are _, __ and ___ is here. What
-    each cell changes stands together or grows at its end, so that little of it is stored again."""
+    each cell changes stands together or grows at its end, so that little of it is stored again.
+
+    aliases: the result of own_aliases(), if the caller knows it.
+    """
+    if aliases is None:
+        aliases = own_aliases(shell)
     out = shell.user_ns.get("_oh", {})
     shown = _state.names_bound_to(out, [shell.user_ns.get(n) for n in ("_", "__", "___")])
     numbers = {id(out[n]): n for n in shown}
     last = {n: numbers.get(id(shell.user_ns.get(n))) for n in ("_", "__", "___")}
-    return {"aliases": own_aliases(shell), "future": getattr(shell.compile, "flags", 0) & FUTURE,
+    return {"aliases": aliases, "future": getattr(shell.compile, "flags", 0) & FUTURE,
             "folders": ([*map(str, shell.user_ns.get("_dh", ()))], [*map(str, shell.dir_stack)]),
             "failed": hasattr(sys, "last_traceback"),
             "files": cell_files.capture(shell),

@@ -12,6 +12,7 @@ from reitos.state.common.mark import Mark
 from reitos.state.common.record import Savepoint
 from reitos.state.process import native_settings, patches, settings, shell_state
 from reitos.state.saving.effects import Watch
+from reitos.state.saving.surroundings import Surroundings
 
 NO_CELLS = 0, -1, ""
 
@@ -22,6 +23,8 @@ class CellTracker:
     def __init__(self, host: Host, mark: Mark) -> None:
         self._host, self._mark = host, mark
         self.watch = Watch(host)
+        self.surroundings = Surroundings(host)
+        self.is_plain = False  # the running or last cell cannot change the surroundings
         self.source = ""  # of the running or last cell
         self._code = ""  # the same as Python
         self.began: tuple[float, float] | None = None  # its time.time() and time.monotonic()
@@ -82,13 +85,21 @@ class CellTracker:
             self._undurable = first, self.count, self.source
         self._mark.set_cell(self.count, *self._undurable)
 
+    def note_other_code(self) -> None:
+        """Records that code other than a plain cell is about to run, or has run. For any thread."""
+        self.is_plain = False
+        self.surroundings.forget()
+
     def start_watching(self, info: Any) -> None:
         self._code = getattr(info, "transformed_cell", None) or info.raw_cell
         self.watch_libraries()
         native_settings.begin_cell(self._code, self._host.namespace, self.count)
-        self.watch.begin(info)
+        current = self.surroundings.find_current() if self.is_plain else None
+        self.watch.begin(info, current.settings if current else None)
 
     def stop_watching(self, result: Any) -> None:
+        if not self.is_plain or result is None or not result.success:
+            self.note_other_code()
         self.watch.end(result)
         capture_setting("native settings", native_settings.end_cell, result)
 

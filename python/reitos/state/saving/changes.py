@@ -259,20 +259,20 @@ class Changes:
         return self.watchdog.run(attempt, names)
 
     def encode_once(self, names, ambient, fd, only, check, stop, patient, seconds, refused):
-        info, more, self.just_lost = {}, set(), {}
+        info, more, sizes, self.just_lost = {}, set(), {}, {}
         concealer = secret_values.Concealer(self.namespace)
 
         def go():
             self.watchdog.raise_if_stopped()
             service_threads.require_undisturbed()
-            self.note_sizes(info, options["sizes"])
+            self.note_sizes(info, sizes)
             if only is not None:
                 more.update(self.stale(info, only))
             return not more and check(info) and (self.same(info) or True)
 
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
-                   "lost": self.just_lost, "secrets": concealer.option(), "sizes": {},
+                   "lost": self.just_lost, "secrets": concealer.option(), "sizes": sizes,
                    "changed": self.changed_buffers, "refused": refused}
         if not findings.are_wanted():  # a savepoint needs every object, and its schedule bounds the cost
             options["slow_limits"] = timers.slow_reducer_s, timers.slow_reducer_max_s
@@ -293,7 +293,8 @@ class Changes:
             if report is not None:
                 self.watchdog.note_saved(report)
                 concealer.commit(info)
-                self.note_hidden(hidden, names, info)
+                if hidden:
+                    self.note_hidden(hidden, names, info)
             return report, info, more
         finally:
             self.changed_buffers.clear()

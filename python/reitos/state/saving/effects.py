@@ -166,7 +166,8 @@ class Watch:
         self.data = ""  # the data folder with a final slash, once it is known
         tempfile.gettempdir()  # writes a file when it is asked first: ipykernel would do it in a cell
 
-    def begin(self, info):
+    def begin(self, info, ambient=None):
+        """`ambient`: a capture that is known to be current."""
         if self.active and not info.store_history:
             return  # a cell that another one runs
         changed, gone = _state.rebound(self.host.namespace, self.before)
@@ -174,7 +175,7 @@ class Watch:
         for name in gone:
             self.before.pop(name, None)
         self.info, self.notes = info, {}
-        self.active, self.settings = True, setting_changes.capture()
+        self.active, self.settings = True, setting_changes.capture(ambient)
         if self.files:
             self.files.begin(self.notes)
         _state.effects(self.notes)
@@ -202,15 +203,15 @@ class Watch:
         source = self.transformed(self.info.raw_cell)
         return compiled(source) if len(source) <= SOURCE_MAX else None
 
-    def file_fields(self, code, names):
+    def file_fields(self, code, names, is_plain):
         """The field `files`. Without it, as after an error, the cell counts as having written anything."""
         if self.files and not self.active:
             with contextlib.suppress(Exception):
                 values = map(self.host.namespace.get, listed(names))
-                return {"files": self.files.record([code, *values])}
+                return {"files": self.files.record([code, *values], is_plain)}
         return {}
 
-    def fields(self, ambient=None):
+    def fields(self, ambient=None, is_plain=False):
         """An error here costs the fields, and not the version. `ambient`: a capture that is at hand."""
         with contextlib.suppress(Exception):
             ns, before, code = self.host.namespace, self.before, self.code()
@@ -221,6 +222,6 @@ class Watch:
             optional = {"effects": done, "settings": setting_changes.changes_since(self.settings, ambient),
                         "cell_id": text(str(getattr(self.info, "cell_id", None) or ""))}
             optional = {name: value for name, value in optional.items() if value}
-            optional.update(self.file_fields(code, reads | writes))
+            optional.update(self.file_fields(code, reads | writes, is_plain))
             return {"reads": listed(reads), "writes": listed(writes), "rebound": listed(changed), **optional}
         return {}

@@ -9,8 +9,12 @@ from reitos.state.process import ambient, modules
 def collect(namespace: dict[str, Any], shell: Any = None) -> dict[str, Any]:
     """What is saved, as a dict: the user's names but the excluded ones, and what the notebook has left in
     modules."""
-    found = user_names(namespace, shell)
-    found.update(modules.collect(namespace, shell))
+    return combine(user_names(namespace, shell), modules.collect(namespace, shell))
+
+
+def combine(found: dict[str, Any], entries: dict[str, Any]) -> dict[str, Any]:
+    """Adds the result of modules.collect() to that of user_names(), and removes what is excluded."""
+    found.update(entries)
     for name in found.keys() & ambient.excluded:
         del found[name]
     return found

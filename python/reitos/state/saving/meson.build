@@ -16,6 +16,7 @@ state_files = files(
   'save_state.py',
   'saver.py',
   'stranded.py',
+  'surroundings.py',
   'time_budget.py',
   'unsaved.py',
   'watchdog.py',

@@ -20,6 +20,7 @@ from reitos.state.common.event_loop import runs_on, wakeup_fd
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
+from reitos.state.common.names import user_names
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.common.timers import timers
@@ -28,7 +29,6 @@ from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import WAITING_MAX, SaveQueue
 from reitos.state.daemon.sender import STALLED
 from reitos.state.daemon.streaming import CannotReplace, StreamError, Streaming
-from reitos.state.process import ambient
 from reitos.state.pytorch import device_barrier, device_digest, device_memory
 from reitos.state.pytorch.device_barrier import Outcome
 from reitos.state.saving.cell_tracker import CellTracker
@@ -37,7 +37,7 @@ from reitos.state.saving.coalesce import Coalescer
 from reitos.state.saving.flushing import flush_libraries
 from reitos.state.saving.health import Health
 from reitos.state.saving.held import Held
-from reitos.state.saving.image_writer import collect
+from reitos.state.saving.image_writer import collect, combine
 from reitos.state.saving.model_files import ModelFiles
 from reitos.state.saving.outlook import Forecaster, Outlook
 from reitos.state.saving.oversized import Oversized
@@ -48,6 +48,7 @@ from reitos.state.saving.unsaved import UnsavedNotice
 from reitos.wording.messages import message, reason_of
 
 REPLY_S = 0.1  # for ipykernel's threads to send a cell's output and reply
+QUICK_SAVE_S = 0.002  # a save that takes no longer does not wait for them
 LARGE_S = 300  # for a large save to become durable
 DEFER_POLL_S = 0.02  # between checks whether a deferred save must be captured
 DEFERRED_BUDGET_S = 0.02  # a deferred save that turns out to be quick is not abandoned
@@ -262,7 +263,8 @@ class Saver:
 
     def _let_reply_go(self) -> None:
         """Waits for the threads that send the reply and the output, which need the GIL that encoding holds."""
-        self._host.await_output(REPLY_S)
+        if not self._cells.is_plain or self._changes.whole or self._changes.costs.total() > QUICK_SAVE_S:
+            self._host.await_output(REPLY_S)
 
     def _code_since_last_save(self) -> types.CodeType | None:
         """What may have changed the state, as one code object; None if that is unknown.
@@ -280,15 +282,27 @@ class Saver:
             return None
 
     def variables(self) -> dict[str, Any]:
-        found, late = collect(self._host.namespace, self._host.ipython), self._changes.late
+        return self._with_unloaded(collect(self._host.namespace, self._host.ipython))
+
+    def _with_unloaded(self, found: dict[str, Any]) -> dict[str, Any]:
+        late = self._changes.late
         return found if late is None else late.among(found)
 
-    def captured(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """The variables and the state of the process, once libraries have flushed their files."""
-        flush_libraries(self.unsaved.show)
-        variables = self.oversized.substitute(self.variables())
+    def captured(self, may_reuse: bool = False) -> tuple[dict[str, Any], dict[str, Any]]:
+        """The variables and the state of the process, once libraries have flushed their files.
+
+        may_reuse: skip the libraries and settings if nothing can have changed them (surroundings.py).
+        """
+        surroundings = self._cells.surroundings
+        last = surroundings.find_current() if may_reuse else None
+        if last is None:
+            self._cells.note_other_code()
+            flush_libraries(self.unsaved.show)
+        names = user_names(self._host.namespace, self._host.ipython)
+        found = surroundings.renew(last) if last else surroundings.examine()
+        variables = self.oversized.substitute(self._with_unloaded(combine(names, found.entries)))
         variables.update(self.capture_files())
-        return variables, {**self.capture_extras(), **ambient.capture(self._host.ipython)}
+        return variables, {**self.capture_extras(), **found.settings}
 
     def withdraw_deferred(self) -> bool:
         """Gives up the deferred savepoint, which is not needed any more. Returns False if too late."""
@@ -331,8 +345,9 @@ class Saver:
         try:
             self._settle_deferred(cell)
             with self._changes.watchdog.watching():
-                variables, process = self.captured()
-                cell.names = self._cells.watch.fields(process)
+                may_reuse = self._cells.is_plain and cell.done and not self.stopping
+                variables, process = self.captured(may_reuse)
+                cell.names = self._cells.watch.fields(process, self._cells.is_plain)
                 with device_memory.omitting(omits_gpu), device_barrier.passed():
                     looked = self._changes.save(variables, process, image, self._code_since_last_save(),
                                                 None if whole else max_bytes, None if whole else budget)

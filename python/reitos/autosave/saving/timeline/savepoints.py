@@ -428,6 +428,11 @@ class Savepoints:
         self.offered = self.unfinished = None
 
     @property
+    def has_unfinished(self) -> bool:
+        """Whether this process knows an execution that has a savepoint and has not finished."""
+        return bool(self.offered or self.unfinished or self._sources)
+
+    @property
     def has_released(self) -> bool:
         """Whether the next save releases savepoints."""
         return bool(self._finished)
