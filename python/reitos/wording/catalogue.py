@@ -296,6 +296,7 @@ TEXTS = {
     "first-savepoint-not-due": "A cell takes its first after {seconds:g} s, between two iterations of a loop.",
     "fix-crash-first": "Fix the cause of the crash before you repeat that work",
     "flush-failed": "Cannot flush {files}: {why}",
+    "fork-before-savepoint": "it has no savepoint. By default, a run takes its first one after a minute",
     "fork-cannot-start-over": "this run is a fork and cannot use its savepoint, so it does not start from the beginning. {start_over}",
     "fork-claim-failed": "{path} was not written, because the fork cannot mark it as its own for the original ({why}). Remove the cause, and repeat the command.",
     "fork-copies-files": "The fork gets copies as they were at the savepoint.",

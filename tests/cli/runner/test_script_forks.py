@@ -184,6 +184,11 @@ def test_fork_takes_a_new_rate_and_leaves_the_original(project):
     project.assert_outputs("a")
 
 
+def test_fork_before_the_first_savepoint_says_so(project):
+    project.train("a", 0.5, kill=0)
+    assert "it has no savepoint" in project.fork(rc=2).err
+
+
 def test_finished_run_is_forked_at_an_earlier_savepoint(project):
     project.train("a", 0.5)
     original = project.state_of("a")

@@ -81,6 +81,8 @@ def _find_source(request: str, path: str, store_options: list[str]) -> Source:
             raise Refused(message("fork-name-taken"))
         if run["ranks"] > 1:
             raise Refused(message("fork-of-parent"))
+        if not run["savepoints"] and not int(number):
+            raise Refused(message("fork-before-savepoint"))
         version = int(number) or run["version"]
         savepoint = next((each for each in run["savepoints"] if each["version"] == version), None)
         if savepoint is None:
