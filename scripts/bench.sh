@@ -3,7 +3,7 @@
 # See docs/reference/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing gpu_reads gpu_class step_aside gpu_jobs worker_pods many_users broker_clients pool background_save savepoint_age rehearsal witness rebuild lora large_collection small_tensors columns autosave ranks reclaim footprint reopened_tabs mirror bucket repeat repeat_dask repeat_workloads repeat_peers compare impact impact_ranking sticky tuning trial_schedulers serving run_scaling run_table state_scaling notebooks library_state fixed_costs responsiveness dashboard servers state les sim live cluster crowd"
+names="gpu_sharing gpu_reads gpu_class step_aside gpu_jobs worker_pods many_users broker_clients pool background_save everyday rehearsal witness rebuild lora large_collection small_tensors columns autosave ranks reclaim footprint reopened_tabs mirror bucket repeat repeat_dask repeat_workloads repeat_peers compare impact impact_ranking sticky tuning trial_schedulers serving run_scaling run_table state_scaling notebooks library_state responsiveness dashboard servers state les sim live cluster crowd"
 long_names="overnight"
 case ${1:--} in
 -*) ;;
@@ -21,8 +21,8 @@ for name in $names; do
     echo "== $name"
     case $name in
     servers) name=bench ;;
-    autosave | background_save | columns | fixed_costs | gpu_class | gpu_jobs | gpu_reads | gpu_sharing | library_state | lora | notebooks | overnight | ranks | rebuild | reclaim | rehearsal | repeat | repeat_workloads | small_tensors | step_aside | witness) scripts/testenv.sh ml tests/envs/ml-requirements.txt ;;
-    savepoint_age) for env in ml launchers; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
+    autosave | background_save | columns | gpu_class | gpu_jobs | gpu_reads | gpu_sharing | library_state | lora | notebooks | overnight | ranks | rebuild | reclaim | rehearsal | repeat | repeat_workloads | small_tensors | step_aside | witness) scripts/testenv.sh ml tests/envs/ml-requirements.txt ;;
+    everyday) for env in ml launchers; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
     sticky) for env in ml dask sticky; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
     worker_pods) for env in ml kubespawner; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
     impact | repeat_dask) scripts/testenv.sh dask tests/envs/dask-requirements.txt ;;

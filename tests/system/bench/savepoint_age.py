@@ -1,7 +1,8 @@
 """What protecting a training with default options writes and costs, and what a kill would lose.
 
 The protected run and a plain one take short turns, so that a change in the machine's speed affects both.
-Needs build/venv-ml, build/venv-launchers, an idle machine, and the Hugging Face Hub for the first run.
+It is a part of everyday.py. Needs build/venv-ml, build/venv-launchers, an idle machine, and the Hugging
+Face Hub for the first run.
 """
 
 import argparse
@@ -210,12 +211,13 @@ def measure(script, seconds):
 def format_row(title, found):
     return (f"| {title} | {found['seconds'] / 60:.0f} min | {found['per_day'] / 1e12:.2g} TB "
             f"| {found['lost']:.0f} s | {found['durable_age']:.0f} s "
-            f"| {found['slowdown']:.3f} ± {found['error']:.3f} |")
+            f"| {found['slowdown']:.3f} ± {found['error']:.3f} "
+            f"| {found['ratios'][0]:.2f}, {found['ratios'][1]:.2f} |")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, default in ("seconds", 600), ("gib", 4):
+    for name, default in ("seconds", 300), ("gib", 4):
         parser.add_argument(f"--{name}", type=float, default=default)
     parser.add_argument("--workload", action="append", choices=TITLES)
     parser.add_argument("--no-docs", action="store_true")
@@ -223,7 +225,7 @@ def main():
     host = machine()
     results = {"machine": host}
     lines = ["| Workload | Observed | Written per day | Lost by the kill | Most lost with the machine "
-             "| Slowdown |", "|---" * 6 + "|"]
+             "| Slowdown | In the first two minutes |", "|---" * 7 + "|"]
     print(*lines, sep="\n")
     for name in args.workload or TITLES:
         script = [f"{name}.py", *([str(args.gib)] if name == "tensors" else [])]
