@@ -50,6 +50,14 @@ class Worker:
 worker = Worker()
 print("end")
 """
+WITH_EXIT_HANDLER = """
+import atexit, gzip
+def main():
+    log = gzip.open("log.gz", "wt")
+    log.write("start ")
+    atexit.register(lambda: log.write("end"))
+main()
+"""
 
 
 def prepare(source):
@@ -95,3 +103,12 @@ def test_failed_script_writes_its_log_and_continues():
 def test_what_a_daemon_thread_uses_is_not_finalized():
     with prepare(WITH_THREAD) as cli:
         assert cli(*RUN).out == run_plainly(cli) == "end\n"
+
+
+def test_a_file_that_only_an_exit_handler_holds_is_complete():
+    with prepare(WITH_EXIT_HANDLER) as cli:
+        run_plainly(cli)
+        assert gzip.decompress((cli.work / "log.gz").read_bytes()) == b"start end"
+        (cli.work / "log.gz").unlink()
+        cli(*RUN)
+        assert gzip.decompress((cli.work / "log.gz").read_bytes()) == b"start end"

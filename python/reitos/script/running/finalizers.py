@@ -24,6 +24,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.autosave.files.events import LIBRARY_CODE
+from reitos.state.process import registries
 
 ITEMS_MAX = 10_000
 COLLECTIONS = list, tuple, dict, set, frozenset
@@ -132,7 +133,9 @@ def schedule(main: Namespace) -> None:
     search.find([sys.__stdin__, sys.__stdout__, sys.__stderr__, *_used_by_threads()])
     is_in_use = search.has_seen(main)
     search.exclude(own.values())
-    found = search.find([value for namespace in own.values() for value in list(namespace.values())])
+    variables = [value for namespace in own.values() for value in list(namespace.values())]
+    # Python releases the exit handlers once they have run, but our list of them keeps their objects alive.
+    found = search.find([*registries.exits, *variables])
     objects = list(filter(_state.has_finalizer, found))
     objects.sort(key=lambda each: issubclass(type(each), io.IOBase))
     teardown = Teardown(objects, {} if is_in_use else main)
