@@ -75,6 +75,18 @@ assert restored(tokenizer).to_str() == tokenizer.to_str()
 """, tmp_path)
 
 
+def test_special_tokens_are_still_split_after_a_restore(tmp_path):
+    run("""
+for tokenizer in make(), Tokenizer(models.Unigram([("a", -1 / 7), ("b", -2.0)], 0)):
+    tokenizer.add_special_tokens(["ab"])
+    for is_split in False, True, False:
+        tokenizer.encode_special_tokens = is_split
+        found = restored(tokenizer)
+        assert found.to_str() == tokenizer.to_str()
+        assert found.encode("ab").tokens == (["a", "b"] if is_split else ["ab"])
+""", tmp_path)
+
+
 def test_an_unchanged_tokenizer_is_serialized_once(tmp_path):
     run("""
 serialize, calls = Tokenizer.__getstate__, []

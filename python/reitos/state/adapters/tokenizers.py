@@ -1,6 +1,6 @@
 """Hugging Face's tokenizers. Each checkpoint of Transformers' Trainer has a file that it writes.
 
-Stored states name restore_unigram() and set_unigram_state().
+Stored states name restore_unigram(), set_unigram_state() and set_splitting_state().
 """
 
 from __future__ import annotations
@@ -32,6 +32,26 @@ def reduce_unigram(model: Any) -> tuple[Any, ...]:
 
 @adapter.exact_reducer("tokenizers.Tokenizer")
 def reduce_tokenizer(tokenizer: Any) -> Any:
+    reduced = _reduce_serialized_parts(tokenizer)
+    if not getattr(tokenizer, "encode_special_tokens", False):
+        return reduced
+    function, arguments, state = reduced[:3]
+    setter = reduced[5] if len(reduced) > 5 else None
+    return function, arguments, (setter, state), None, None, set_splitting_state
+
+
+def set_splitting_state(tokenizer: Any, saved: tuple[Any, Any]) -> None:
+    """Restores a tokenizer that splits special tokens. The library's own pickle omits that setting."""
+    setter, state = saved
+    if setter is None:
+        tokenizer.__setstate__(state)
+    else:
+        setter(tokenizer, state)
+    tokenizer.encode_special_tokens = True
+
+
+def _reduce_serialized_parts(tokenizer: Any) -> tuple[Any, ...]:
+    """Returns the reduced form of everything that the tokenizer's JSON text has."""
     reduced = _tokenizer_texts.reduce(tokenizer)
     model = tokenizer.model
     if type(model).__name__ != "Unigram":
