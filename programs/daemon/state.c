@@ -502,7 +502,11 @@ static void begin(struct gw *gw, int waiting)
     if (rc == ERR_BUSY)
         s->retry = loop_timer_start(gw->loop, RETRY_MS, 0, retry, gw);
     if (rc < 0 && !(waiting && rc == ERR_BUSY)) {
-        log_error("the state of kernels is not kept", "reason", e.msg, NULL);
+        if (rc == ERR_BUSY)
+            log_warn("another process has the store; kernels are saved once it hands that over",
+                     NULL);
+        else
+            log_error("the state of kernels is not kept", "reason", e.msg, NULL);
         store_problem_set(gw->data, e.msg);
     }
     if (rc < 0)
