@@ -59,7 +59,8 @@ class QuietProcess:
 
     def is_quiet(self) -> bool:
         """Returns whether no other code can run before the next request, or around a cell."""
-        if sys.gettrace() or sys.getprofile() or self._shell.kernel.eventloop:
+        kernel = getattr(self._shell, "kernel", None)  # without one, the shell's owner may run any code
+        if kernel is None or kernel.eventloop or sys.gettrace() or sys.getprofile():
             return False
         if not hasattr(self._loop, "_selector"):  # it is not asyncio's own, and hides its callbacks
             return False
