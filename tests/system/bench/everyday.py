@@ -51,26 +51,33 @@ def measure_starts(rounds):
 PARTS = {"starts": measure_starts, "loops": everyday_loops.measure, "kernels": everyday_kernels.measure}
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--part", action="append", choices=[*PARTS, "trainings"])
-    parser.add_argument("--no-docs", action="store_true")
-    args, _ = parser.parse_known_args()
-    chosen = args.part or [*PARTS, "trainings"]
+def print_table(parts, rounds):
+    """Measures these parts, and returns their table."""
     host = machine()
     lines = ["| Measure | REITOS | Baseline | Its figure | Ratio |", "|---" * 5 + "|"]
     print(*lines, sep="\n")
-    for name in filter(chosen.__contains__, PARTS):
-        for row in PARTS[name](args.rounds):
+    for name in parts:
+        for row in PARTS[name](rounds):
             lines.append("| {} | {} | {} | {} | {:.3g} |".format(*row))
             print(lines[-1], flush=True)
     lines += ["", format_machine(host, host["command"])]
     print(*lines[-2:], sep="\n")
-    if not args.no_docs and PARTS.keys() <= set(chosen):
-        write_block("everyday", "\n".join(lines))
-    if "trainings" in chosen:
+    return "\n".join(lines)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--part", action="append", choices=["trainings", *PARTS])
+    parser.add_argument("--no-docs", action="store_true")
+    args, _ = parser.parse_known_args()
+    chosen = args.part or ["trainings", *PARTS]
+    if "trainings" in chosen:  # first, because stopping the idle kernels loads the machine for a while
         savepoint_age.main()
+    if parts := [name for name in PARTS if name in chosen]:
+        table = print_table(parts, args.rounds)
+        if not args.no_docs and parts == list(PARTS):
+            write_block("everyday", table)
 
 
 if __name__ == "__main__":

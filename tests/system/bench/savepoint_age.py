@@ -135,7 +135,7 @@ def find_durable(cli, run_file):
     """When each savepoint was taken that is on disk, and from which the script can continue."""
     log = cli.start("log", run_file, "-o", "json")
     output, errors = log.communicate(timeout=START_S)
-    if "not a notebook or a kernel with saved versions" in errors:
+    if "saved versions" in errors:  # it has none yet
         return set()
     assert log.returncode == 0, errors
     savepoints = [version["autosave"] for version in json.loads(output)["versions"] if "autosave" in version]
