@@ -23,18 +23,21 @@ import fnmatch
 import functools
 import importlib
 import importlib.machinery
-import importlib.metadata
 import operator
 import os
 import re
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from reitos import distributions
 from reitos.patches import import_hooks, patching
 from reitos.state.common.errors import Unsaveable, capture_setting
 from reitos.state.common.reflection import MRO, class_name
 from reitos.wording.stored_reasons import stored_reason
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 __all__ = ["Adapter", "Unsaveable"]
 
@@ -309,7 +312,7 @@ def install() -> None:
 
 
 def _on_search(module: str) -> None:
-    """Reading the entry points takes tens of milliseconds, so it waits for the first import of a library."""
+    """Reading the entry points takes milliseconds, so it waits for the first import of a library."""
     package = module.partition(".")[0]
     if package != "reitos" and package not in sys.stdlib_module_names:
         capture_setting("installed adapters", _watch_entry_points)
@@ -317,11 +320,14 @@ def _on_search(module: str) -> None:
 
 @functools.cache
 def _watch_entry_points() -> None:
-    for entry in importlib.metadata.entry_points(group=ENTRY_POINTS):
+    if not distributions.may_have_entry_points(ENTRY_POINTS):
+        return
+    from importlib import metadata
+    for entry in metadata.entry_points(group=ENTRY_POINTS):
         import_hooks.when_imported(entry.name, functools.partial(_load_entry_point, entry))
 
 
-def _load_entry_point(entry: importlib.metadata.EntryPoint, module: object) -> None:
+def _load_entry_point(entry: EntryPoint, module: object) -> None:
     if entry.name not in disabled_packages():
         capture_setting(f"the adapter {entry.value}", entry.load)
 

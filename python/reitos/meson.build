@@ -8,6 +8,7 @@ package_files = files(
   '__main__.py',
   'adapters.py',
   'daemon_client.py',
+  'distributions.py',
   'exporting.py',
   'extension.py',
   'ipython_api.py',

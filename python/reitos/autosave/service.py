@@ -24,17 +24,12 @@ from reitos.autosave.continuing.continued_output import (
     ContinuedOutput,
     read_preemption_ticket,
 )
-from reitos.autosave.continuing.corrections.policy import Policy
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.checks import newer_work
 from reitos.autosave.files.inputs.recorder import Recorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames.constants import Constants
-from reitos.autosave.frames.position import Resumption
-from reitos.autosave.frames.run_magic import RunMagic, SavedScript
 from reitos.autosave.frames.transcript import Transcript
-from reitos.autosave.planning.consent import PlanStopped
-from reitos.autosave.planning.report import Preview
 from reitos.autosave.records import command, ways
 from reitos.autosave.records.command import Command
 from reitos.autosave.saving.running_cell import RunningCell
@@ -54,7 +49,6 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import SaveQueue
-from reitos.state.objects import generators
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.notebook_cells import NotebookCells
 from reitos.state.restoring.recovery import Recovery
@@ -65,7 +59,10 @@ from reitos.wording import losses, messages
 from reitos.wording.messages import message, render
 
 if TYPE_CHECKING:
+    from reitos.autosave.continuing.corrections.policy import Policy
     from reitos.autosave.continuing.rebuild.notebook import CellRebuild
+    from reitos.autosave.frames.run_magic import SavedScript
+    from reitos.autosave.planning.report import Preview
 
 POLLS_PER_INTERVAL = 20
 NOTICE_S = 10
@@ -201,6 +198,7 @@ class Autosaver:
 
     def follow_run_magic(self) -> None:
         """Lets scripts under %run take savepoints. Call it before a restore binds %matplotlib's runner."""
+        from reitos.autosave.frames.run_magic import RunMagic
         RunMagic(self._host.ipython, lambda: _active is not None and runs_on(self._loop), self._next_script,
                  self._transform, self._on_compiled)
 
@@ -240,6 +238,7 @@ class Autosaver:
 
     @staticmethod
     def _next_script() -> SavedScript | None:
+        from reitos.autosave.frames.position import Resumption
         resumption = _active and _active.resumption
         return resumption.next_script() if isinstance(resumption, Resumption) else None
 
@@ -430,6 +429,7 @@ class Autosaver:
 
     def make_preview(self, autosave: Autosave, request: Command) -> Preview:
         """Returns the plan for continuing with `request.source`, and changes nothing. Call it between cells."""
+        from reitos.autosave.planning.report import Preview
         global _active
         assert request.dry_run and request.source is not None and _active is None
         own_source = self._cells.source
@@ -479,6 +479,7 @@ class Autosaver:
             self.failure = message("cell-savepoint-not-loaded", why=why)
 
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
+        from reitos.autosave.continuing.corrections.policy import Policy
         if read_preemption_ticket(metadata):
             return Policy.NONE
         if BATCH in metadata or self._host.is_script:
@@ -498,6 +499,7 @@ class Autosaver:
 
     def _replace_command(self, content: dict[str, Any], metadata: dict[str, Any]) -> None:
         """Replaces the code `%reitos continue` with the interrupted cell. Errors are left to the magic."""
+        from reitos.autosave.continuing.corrections.policy import Policy
         code = content.get("code", "")
         request = command.parse(code)
         if not request or content.get("silent") or not runs_on(self._loop):
@@ -575,6 +577,7 @@ class Autosaver:
         raise UsageError(message("snapshot-cannot-continue", why=found.obstacle, advice=start_over))
 
     def _show_preview(self, found: Autosave | None, request: Command) -> None:
+        from reitos.autosave.planning.report import Preview
         if found is None:
             self.preview = Preview.without_plan("no-savepoint", message("dry-run-without-savepoint"))
         elif found.obstacle:
@@ -626,6 +629,10 @@ class Autosaver:
             self._answer.enter_context(continue_options.answering(continue_options.AS_SAVED, ""))
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
+        from reitos.autosave.continuing.corrections.policy import Policy
+        from reitos.autosave.planning.consent import PlanStopped
+        from reitos.autosave.planning.report import Preview
+        from reitos.state.objects import generators
         self.failure = message("loading-interrupted")  # unless it gets to the end
         # The host has imported these already, if it expects to continue; see script/common/preload.py.
         from reitos.autosave.continuing import answers, continuation
@@ -695,6 +702,7 @@ class Autosaver:
 
     def _rebuild_first(self, autosave: Autosave, cell: RunningCell) -> bool:
         """Returns False if the savepoint is to be restored. Raises what continuation.load() does."""
+        from reitos.autosave.planning.consent import PlanStopped
         if self._host.is_script:
             return False
         from reitos.autosave.continuing.rebuild import notebook_way
@@ -728,6 +736,7 @@ class Autosaver:
 
     def _try_rebuilding(self, autosave: Autosave, cell: RunningCell, why: str) -> bool:
         """Returns False, with nothing changed, if the set-up cannot start."""
+        from reitos.autosave.planning.consent import PlanStopped
         if self._command.dry_run:
             return False
         try:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, cast
 
 from reitos.autosave.files import imports
 from reitos.autosave.files.activity import FileActivity
-from reitos.autosave.planning.report import Preview
 from reitos.autosave.records.command import Command
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline.execution import Execution
@@ -45,6 +44,7 @@ from reitos.state.saving.saver import Saver
 
 if TYPE_CHECKING:
     from reitos.autosave.files.checks.evidence import Gather
+    from reitos.autosave.planning.report import Preview
     from reitos.carry.service import Carrier
 
 

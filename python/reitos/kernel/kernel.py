@@ -22,6 +22,7 @@ from reitos.kernel import (
     debugger,
     hidden_gpus,
     pause_request,
+    saving_modules,  # noqa: F401 - likewise
     stepping_aside,
     subshells,
     widget_states,

@@ -14,6 +14,7 @@ kernel_files = files(
   'guest_keeper.py',
   'hosted_commands.py',
   'keeper.py',
+  'saving_modules.py',
   'kernel.py',
   'kernel_hooks.py',
   'kernel_host.py',

@@ -137,7 +137,7 @@ def main() -> None:
         if step and not step.is_discarded:
             launch.require_same_size(step.path, step.size, file)
         _provide_extension()
-        preload.import_for_saving()
+        preload.import_for_start()
         if file.earlier or seat or from_version or forked:
             preload.import_for_continuing()
         from reitos.script import dry_job

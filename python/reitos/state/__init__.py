@@ -14,7 +14,7 @@ __all__ = ["collect", "load", "save"]
 
 def _import_all():
     global collect, load, save
-    import reitos.state.objects.load  # noqa: F401 - so that the zygote preloads it for the decoder
+    import reitos.state.objects.load  # noqa: F401 - for the decoder
     from reitos.state.restoring.image_loader import load
     from reitos.state.saving.image_writer import collect, save
 
@@ -28,4 +28,4 @@ def __getattr__(name):
 
 # reitos.adapters may be the one that imports this package. The rest needs that module whole, and has to wait.
 if "reitos.adapters" not in sys.modules:
-    _import_all()
+    import reitos.state.process.ambient  # noqa: F401 - it notes what the process is like at its start

@@ -36,7 +36,7 @@ SCRIPT = "train.py"
 RUN_FILE = "train.py.resume"
 START = "from reitos.script.command import main; main()"
 
-preload.import_for_saving()
+preload.import_for_start()
 preload.import_for_continuing()
 gc.freeze()  # so that a fork neither searches nor copies the engine's objects
 

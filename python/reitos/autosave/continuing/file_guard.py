@@ -7,12 +7,11 @@ Continuing as saved does not avoid such a line.
 from __future__ import annotations
 
 import threading
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos import _state
-from reitos.autosave.files.checks import evidence, newer_work, replaced_outputs, rewritten
+from reitos.autosave.files.checks import evidence, newer_work
 from reitos.autosave.frames import call_stack
-from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline.execution import Execution
 from reitos.autosave.saving.timeline.savepoints import Autosave
@@ -21,12 +20,16 @@ from reitos.state.objects import open_files
 from reitos.wording.losses import code_of
 from reitos.wording.messages import message
 
+if TYPE_CHECKING:
+    from reitos.autosave.planning.changes import ChangePlan
+
 # Every training step has these obstacles.
 PASSING_CODES = {*call_stack.NOT_AT_BOUNDARY_CODES, "backward-pending", "variable-has-graph"}
 
 
 def check_exactness(plan: ChangePlan, why: str | None) -> None:
     """Adds a line if there is a reason why the continued run may give other results."""
+    from reitos.autosave.planning.changes import Change, Kind, Verdict
     if why:
         plan.add(Change(Kind.VARIABLE, "results", Verdict.CONFIRM, note=message("savepoint-inexact", why=why),
                         notice=message("results-may-differ", why=why), words=(INEXACT,), is_unavoidable=True))
@@ -34,6 +37,7 @@ def check_exactness(plan: ChangePlan, why: str | None) -> None:
 
 def check_newer_work(plan: ChangePlan, execution: Execution, autosave: Autosave) -> None:
     """Adds a line if continuing would displace newer work. To go back is to ask for just that."""
+    from reitos.autosave.planning.changes import Change, Kind, Verdict
     if autosave.is_earlier:
         return
     if newer := newer_work.find(autosave.undo_log, execution.files, execution.gather):
@@ -52,6 +56,8 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] |
 
     has_waited: the savepoint was taken while a command ran.
     """
+    from reitos.autosave.files.checks import replaced_outputs, rewritten
+    from reitos.autosave.planning.changes import Change, Kind, Verdict
     files = cell.files
     gather = cell.execution.gather
     if written is None or not files.may_have_run_on:  # a move to a GPU job reports its own files

@@ -20,7 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from reitos.autosave.files import databases, events, format_1, records, unseen_changes
+from reitos.autosave.files import databases, events, records, unseen_changes
 from reitos.autosave.files.holdings import Holdings
 from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import FILE, FOLDER, SPECIAL, Node, free_bytes, is_folder, node_at, survey
@@ -137,6 +137,7 @@ class UndoLog:
         return log
 
     def _migrate(self) -> None:
+        from reitos.autosave.files import format_1
         horizon = os.stat(os.path.join(self.folder, format_1.FILE_NAME)).st_mtime_ns
         with open(self._path + ".new", "w") as file:
             file.writelines(map(records.encode, format_1.read(self.folder)))

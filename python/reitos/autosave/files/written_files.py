@@ -34,17 +34,14 @@ from reitos.autosave.files import (
     events,
     file_clock,
     first_states,
-    import_writers,
     large_files,
     library_rows,
     named_files,
     other_writers,
     removed_paths,
     reopening,
-    skipping,
     spare_logs,
     unseen_changes,
-    unseen_results,
     without_log,
 )
 from reitos.autosave.files.events import Change, Effect
@@ -674,6 +671,7 @@ class WrittenFiles:
             self._remove([log for log in self._logs if log.folder == folder])
 
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
+        from reitos.autosave.files import import_writers
         log = UndoLog.create(folder, file_clock.barrier(), point)
         known = *self._recent, *import_writers.paths()
         opened = {os.path.realpath(path) for path in known if self._is_followed(path)}
@@ -714,6 +712,7 @@ class WrittenFiles:
         """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable.
         goes_back: the cell may not produce its later files again, so none of them may be lost.
         has_waited: unseen changes are those of a child that continues too."""
+        from reitos.autosave.files import import_writers
         folder, writers = os.path.join(self._folder, written["log"]), [file for file in reopened if file.writes]
         signatures = {after_arrival(path): signature for path, signature in written["signatures"].items()}
         written = {**written, "signatures": signatures}
@@ -796,6 +795,7 @@ class WrittenFiles:
         return gap._replace(repeated_start_ns=last.start_ns, repeated_end_ns=last.end_ns or gap.end_ns)
 
     def _copy_unseen_results(self, steps: UndoSteps, changes: Changes, names: KeptCopies) -> list[str]:
+        from reitos.autosave.files import unseen_results
         files = unseen_results.find(steps, changes, seen={*self._opened_paths(), *changes.names})
         copies = unseen_results.copy_all(files, names)
         for node in files.values():
@@ -818,6 +818,7 @@ class WrittenFiles:
 
     def _find_steps(self, changes: Changes, folder: str, has_waited: bool, has_log: bool,
                     goes_back: bool) -> UndoSteps:
+        from reitos.autosave.files import skipping
         if continue_options.KEEP_FILES in continue_options.chosen():
             return UndoSteps(dict.fromkeys(changes.names, f"{continue_options.VARIABLE} has keep-files"))
         shared = other_writers.held_by_others(changes.names)

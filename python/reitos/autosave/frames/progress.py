@@ -15,7 +15,6 @@ from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
 from reitos.state.objects import attributes, built_in
 from reitos.state.process import secret_values
-from reitos.state.pytorch.loader_iterators import RestoredLoaderIterator
 from reitos.wording.messages import message
 
 COUNTERS_MAX, NAME_MAX, LINE_MAX = 3, 30, 120
@@ -146,6 +145,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
 
 def batches_taken(iterator: object) -> int | None:
     """For a loop without a counter, such as `for x, y in tqdm(loader)`."""
+    from reitos.state.pytorch.loader_iterators import RestoredLoaderIterator
     if type(iterator) is enumerate:
         return batches_taken(iterator.__reduce__()[1][0])
     if type(iterator) is types.GeneratorType and iterator.gi_frame is not None:

@@ -18,11 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 from reitos import _state
 from reitos.autosave import NotResumable
-from reitos.autosave.frames import call_stack, live_counters, loss
+from reitos.autosave.frames import call_stack, live_counters
 from reitos.autosave.frames.call_stack import Level
 from reitos.patches.patching import is_from_signal_handler
 from reitos.state.daemon import sender
-from reitos.state.pytorch import finite_weights
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
@@ -50,6 +49,7 @@ class Divergence:
 
     def before_savepoint(self, found: dict[str, Any] | None, levels: list[Level]) -> None:
         """Takes the loss at a boundary whose savepoint is about to be taken."""
+        from reitos.autosave.frames import loss
         if found and self._loss:
             found = loss.find(levels, found["name"], must_be_fresh=True)
         if found and isinstance(found["value"], str):
@@ -68,6 +68,8 @@ class Divergence:
                 self._is_polled = False
 
     def _read_loss(self) -> None:
+        from reitos.autosave.frames import loss
+        from reitos.state.pytorch import finite_weights
         cell = self._cell
         self._is_polled = False
         if self._loss is None or cell.is_engaged or finite_weights.is_capturing():
@@ -107,6 +109,7 @@ class Divergence:
         return len(self._positions) >= (SLOW_ITERATIONS if is_slow else ITERATIONS)
 
     def _is_real(self, found: dict[str, Any]) -> bool:
+        from reitos.state.pytorch import finite_weights
         if time.monotonic() < self._next_check:
             return False
         self._next_check = time.monotonic() + RECHECK_S

@@ -38,32 +38,20 @@ import threading
 import time
 import types
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from reitos import _state
 from reitos.analysis import parsing
 from reitos.autosave import NotResumable
 from reitos.autosave.checking.protection import Protection
-from reitos.autosave.checking.reach.lasting_obstacle import LastingObstacle
-from reitos.autosave.checking.reach.needs import Needs
 from reitos.autosave.checking.reach.obstacle_log import ObstacleLog
 from reitos.autosave.checking.reach.pending_graphs import PendingGraphs
 from reitos.autosave.checking.witness.service import Witnessing
-from reitos.autosave.clocks import moments
 from reitos.autosave.files.inputs.run_inputs import RunInputs
-from reitos.autosave.frames import (
-    call_stack,
-    displays,
-    lightning_display,
-    position,
-    progress,
-    run_magic,
-    watcher,
-)
+from reitos.autosave.frames import call_stack, displays, lightning_display, progress, watcher
 from reitos.autosave.frames.boundaries import Boundaries, Site, site_of
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
-from reitos.autosave.frames.position import Position
 from reitos.autosave.saving.divergence import Divergence
 from reitos.autosave.saving.gaps.service import Rebuilding
 from reitos.autosave.saving.stopping.before_pause import PauseDelay
@@ -88,7 +76,7 @@ from reitos.state.daemon import sender
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.frames import definitions
 from reitos.state.frames.syntax import Body
-from reitos.state.objects import findings, service_threads
+from reitos.state.objects import findings
 from reitos.state.objects.built_in import libraries_held
 from reitos.state.objects.findings import Findings
 from reitos.state.process import ambient
@@ -98,6 +86,10 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 from reitos.wording.losses import code_of
 from reitos.wording.messages import message, reason_of
+
+if TYPE_CHECKING:
+    from reitos.autosave.frames import position
+    from reitos.autosave.frames.position import Position
 
 VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects with the others
 PENDING_GRAPH = message("backward-pending")
@@ -252,6 +244,7 @@ class RunningCell:
 
     def _replace_with_remainder(self, tree: ast.Module, body: Body, resumption: Resumes) -> None:
         """Replaces the statements of `tree` with those that were left to run at the savepoint."""
+        from reitos.autosave.frames import position
         definitions.add_source(self.host.to_python(self.source))  # its file name was another process's
         tree.body = resumption.remainder_of(body)
         if isinstance(resumption, position.Resumption):
@@ -270,6 +263,7 @@ class RunningCell:
 
     def _restart_displays(self, resumption: position.Resumption) -> None:
         """Shows the restored progress bars and live displays. A failure of one kind leaves the others."""
+        from reitos.autosave.checking.reach.needs import Needs
         with displays.guarded(self.notices):
             lightning_display.restart(resumption.local_values())
         with displays.guarded(self.notices):
@@ -531,6 +525,7 @@ class RunningCell:
 
     def _save_at_boundary(self, levels: list[Level]) -> None:
         """Captures the position and saves it. If it cannot be captured, takes a snapshot instead."""
+        from reitos.autosave.frames import position
         # One save may be waiting, because after a snapshot the next iteration may be an epoch away.
         self.is_held_up_by_store = not self._can_save(waiting_max=1)
         if self.is_held_up_by_store:
@@ -583,6 +578,7 @@ class RunningCell:
         A notebook repeats them, because `%reitos continue` restores their variables. So does a rank, because
         the others would wait for it.
         """
+        from reitos.autosave.checking.reach.lasting_obstacle import LastingObstacle
         if not self.host.is_script or self.ranks:
             return
         obstacle = LastingObstacle(variable, self.namespace, self._saver.variables)
@@ -648,6 +644,7 @@ class RunningCell:
     def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
         """Returns why the cell cannot continue from what was saved at a boundary, and records that."""
         from reitos.autosave.checking.reach import caveats
+        from reitos.autosave.checking.reach.needs import Needs
         needs = Needs(frames, self.namespace, found, levels)
         caveat = caveats.find(needs, found)
         obstacle = self.rebuilding.review(needs, self._missing(), site_of(levels), frames)
@@ -714,6 +711,9 @@ class RunningCell:
 
     def save_in_call(self, call: types.FrameType, callee: object, where: str) -> bool:
         """Takes a savepoint that continues by calling callee() in place of `call`. Returns whether it did."""
+        from reitos.autosave.checking.reach.needs import Needs
+        from reitos.autosave.frames import position
+
         def save() -> None:
             levels = call_stack.levels_above(call, self.code, self.host)
             if self._graphs.exist(levels):
@@ -744,6 +744,9 @@ class RunningCell:
         The savepoint is provisional: a cell that ends in this process does not offer it. With `compares_all`,
         every variable is checked for changes, and not only those that the code mentions.
         """
+        from reitos.autosave.checking.reach.needs import Needs
+        from reitos.autosave.frames import position
+
         def save() -> None:
             assert self.code.root is not None
             if names := self._graphs.find_at_top_level(self.code.root, statement, self.namespace):
@@ -806,6 +809,8 @@ class RunningCell:
         `where` describes the place to the user. find_obstacle() runs once the variables are encoded, and gets
         what the encoder has found in them.
         """
+        from reitos.autosave.frames import run_magic
+        from reitos.state.objects import service_threads
         started = time.monotonic()
         was_writing = bool(self._queue.waiting)
         is_preempted = self.schedule.preempting  # another thread may set it during the save
@@ -844,6 +849,7 @@ class RunningCell:
 
     def _capture_progress(self, frames: Position, where: str) -> dict[str, Any]:
         """Returns what continuation.py needs besides the variables. The keys are part of the stored format."""
+        from reitos.autosave.clocks import moments
         return {
             "frames": frames,
             "where": str(where),

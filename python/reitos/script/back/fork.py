@@ -20,7 +20,6 @@ from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.records import verdict
-from reitos.autosave.records.fork_point import ForkPoint
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, report
@@ -130,6 +129,7 @@ class ForkChoice:
 
     def take(self) -> Autosave:
         """Returns the original's savepoint. The run file changes only once that has loaded. Raises Refused."""
+        from reitos.autosave.records.fork_point import ForkPoint
         leftovers = self._list_leftovers()
         if leftovers and not dry_run.is_requested():
             remove_created(leftovers)

@@ -272,7 +272,7 @@ def _become_run(place: Place, code: RankCode, is_forked: bool) -> Run | None:
 def become_spawned_run(at_start: set[str], place: Place, path: str, module: str, arguments: list[str],
                        is_seeded: bool) -> None:
     global _spawned_run
-    preload.import_for_saving()
+    preload.import_for_start()
     from reitos.state.common.reflection import own_modules
     if is_seeded:
         del os.environ[SEED]

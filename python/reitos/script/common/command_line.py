@@ -13,10 +13,13 @@ import shlex
 import sys
 import warnings
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from reitos.script.common import invocation
-from reitos.script.common.installed_commands import Search
 from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.script.common.installed_commands import Search
 
 TOKEN = re.compile(r"""(?P<skipped>[ \t]+|\\\n|\#.*)
                       |(?P<redirection>[0-9]*[<>]&[0-9-]+|(&|[0-9]*)>>?|[0-9]*<(?!<))
@@ -145,6 +148,7 @@ def _appending(line: str, pipeline: list[Part]) -> str:
 
 def parse(line: str) -> ParsedLine | None:
     """None if it starts no Python program that is worth a savepoint, or is not understood."""
+    from reitos.script.common.installed_commands import Search
     try:
         parts = _split(line) or []
     except ValueError:  # shlex does not know the quotes of a command substitution

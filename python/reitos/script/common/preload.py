@@ -1,8 +1,9 @@
-"""Decides what a script's process imports before the script runs.
+"""Decides when a script's process imports which of our modules. All of these functions are for the main thread.
 
-A later import is a risk: a module beside the script could hide one of Python's, and an upgrade could have
-replaced our files. A new run therefore omits only what serves a kernel or continues a savepoint. If it finds a
-savepoint after all, as in a mirror, it imports the rest just before loading it.
+A new run starts with what observes the program, publishes its status and answers signals. The modules that
+encode and check a savepoint follow at the first one, and those that continue a savepoint just before it is
+loaded. The later modules need nothing of Python's own that the start has not imported, because a module beside
+the script could hide it by then.
 
 Our modules are tens of thousands of objects, which each full collection would visit, and Python collects
 several times as it exits. They therefore stay frozen (gc.freeze) until the run takes or loads a savepoint,
@@ -18,29 +19,30 @@ import importlib
 import sys
 from collections.abc import Iterator
 
-FOR_SAVING = (
+FOR_START = (
     # Up to Python 3.11 it searches for Jython's `org`. The engine would take that for the first import of a
     # library, and read the entry points of all installed packages.
     "pickle",
     # Lower layers come first, to keep imports shallow. Python maps and unmaps memory for each call that crosses
     # the end of a 16 KiB block of frames, which deeply nested imports did thousands of times.
     "asyncio",
-    "importlib.metadata",
     "pwd",  # for the scratch processes of a plan
+    "queue",  # for the workers of a data loader
+    "zipfile",  # for files of weights
     "reitos.state",
     "reitos.script.running.run",
     "reitos.state.objects.folder_walks",  # it notes the time of its import
-    "reitos.state.objects.workers",  # for PyTorch's adapter
-    "reitos.scratch.process",  # for rehearsals
 )
+FOR_SAVING = "reitos.kernel.saving_modules"
 FOR_CONTINUING = (
+    FOR_SAVING,
     "reitos.autosave.continuing.continuation",
     "reitos.autosave.files.imports.session",
     "reitos.autosave.continuing.rebuild.attempt",
     "reitos.state.idling.idle",  # for stepping aside
 )
 
-_frozen = 0  # how many objects import_for_saving() has frozen; 0 after thaw()
+_frozen = 0  # how many objects import_for_start() has frozen; 0 after thaw()
 
 
 @contextlib.contextmanager
@@ -71,14 +73,22 @@ def thaw() -> None:
     _frozen = 0
 
 
-def import_for_saving() -> None:
+def import_for_start() -> None:
     """Imports what every run needs. Call it once the extension is available."""
     global _frozen
     with _without_collections():
-        for name in FOR_SAVING:
+        for name in FOR_START:
             importlib.import_module(name)
+        from reitos import adapters, distributions
+        if distributions.may_have_entry_points(adapters.ENTRY_POINTS):
+            importlib.import_module("importlib.metadata")
     _thaw_namespace()
     _frozen = gc.get_freeze_count()
+
+
+def import_for_saving() -> None:
+    """Imports what savepoints need, so that no other thread has to once there is one."""
+    importlib.import_module(FOR_SAVING)
 
 
 def import_for_continuing() -> None:

@@ -30,7 +30,6 @@ from reitos.script.common.job import Attempt, Member
 from reitos.script.common.run_file import RunFile
 from reitos.script.common.step import Step
 from reitos.script.front_ends.calls import Calls
-from reitos.script.steps import job_end
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
@@ -203,6 +202,7 @@ class FrontEnd:
 
         Ranks that have succeeded are finished at once, as at the exit of torchrun.
         """
+        from reitos.script.steps import job_end
         assert self._step is not None
         name = self._step.member
         attempt = Attempt(self.attempt_path)

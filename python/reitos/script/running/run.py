@@ -401,6 +401,7 @@ class Run:
         script = self._script
         if found:
             preload.thaw()
+            preload.import_for_saving()
         if self.returns and not found:
             raise Refused(message("return-without-savepoint"))
         if self.returns:
@@ -579,6 +580,7 @@ class Run:
     def _before_savepoint(self) -> None:
         keeper = self._keeper
         preload.thaw()
+        preload.import_for_saving()
         for stream in sys.stdout, sys.stderr, sys.__stdout__:  # the next process does not print it again
             with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or replaced
                 stream.flush()  # type: ignore[union-attr]

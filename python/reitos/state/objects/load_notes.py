@@ -3,7 +3,7 @@
 import sys
 
 from reitos.state.common.errors import restore_notes
-from reitos.state.objects import round_trip, substitutes
+from reitos.state.objects import substitutes
 from reitos.state.process import secret_values
 from reitos.state.pytorch import autograd, displaced
 from reitos.wording import losses
@@ -13,6 +13,7 @@ inexact_variables: set[str] = set()  # that any load in this process has not res
 
 def take_notes(namespace: dict[str, object] | None = None) -> list[str]:
     """Sentences on what was restored otherwise than it was. `namespace`: by default the notebook's."""
+    from reitos.state.objects import round_trip
     namespace = vars(sys.modules["__main__"]) if namespace is None else namespace
     notes = sorted(restore_notes) + substitutes.take_notes(namespace) + round_trip.take_notes(namespace)
     for note in notes:

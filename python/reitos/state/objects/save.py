@@ -7,14 +7,13 @@ for other libraries are adapters (reitos.adapters)."""
 import builtins
 import copyreg
 import functools
-import importlib.metadata
 import re
 import sys
 import threading
 import types
 import weakref
 
-from reitos import adapters
+from reitos import adapters, distributions
 from reitos.patches import patching
 from reitos.state.common.errors import Unsaveable, readable
 from reitos.state.common.reflection import (
@@ -488,7 +487,4 @@ class Handlers:
 @functools.lru_cache
 def installed(name):
     """Version of a distribution, which takes a look at the disk; "" when there is none of this name."""
-    try:
-        return importlib.metadata.version(name)
-    except Exception:
-        return ""
+    return distributions.find_version(name)

@@ -31,7 +31,7 @@ from reitos.state.common.reflection import (
     solid_base,
 )
 from reitos.state.common.restored import RUNNING_CELL, abridged, shortened, shortened_path, shown, variable_of
-from reitos.state.objects import built_in, progress_bars, reach
+from reitos.state.objects import built_in, progress_bars
 from reitos.state.objects.attributes import instance_dict
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -130,6 +130,7 @@ def restore_lost(path: str, reason: str) -> Lost:
 
 def find_partial(variables: Mapping[str, object]) -> dict[str, list[Lost]]:
     """The placeholders that each variable can reach, other than through a closed object."""
+    from reitos.state.objects import reach
     alive = dict(_alive)
     found = reach.find(variables, alive, is_closed) if alive else {}
     return {name: [alive[key] for key in keys] for name, keys in found.items()}

@@ -19,12 +19,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos import _state, adapters
-from reitos.state.common import context_variables
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.former_value import FORGOTTEN, FormerValue
 from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals, own_modules
 from reitos.state.common.restored import abridged
-from reitos.state.process import baseline, caches, credentials, replaced_code, ties
+from reitos.state.process import baseline, caches, credentials
 from reitos.state.process.baseline import ATTRIBUTES, DICT, SET, SLOTS, Change, Items
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -261,6 +260,7 @@ def unwatchable_entries() -> Iterator[tuple[str, Entry]]:
 
 
 def adapter_entries() -> Iterator[tuple[str, Entry]]:
+    from reitos.state.process import replaced_code
     own = "types", "FunctionType.__code__", replaced_code.capture, replaced_code.restore
     for package, name, read, restore in (own, *adapters.library_states()):
         entry = entry_name(caches.STATE, package, name)
@@ -299,6 +299,7 @@ def path_in(name: str) -> str:
 
 
 def depends_on(name: str, entry: Entry, paths: list[str]) -> bool:
+    from reitos.state.process import ties
     return any(ties.is_tied(entry[0], path_in(name), path) for path in paths)
 
 
@@ -424,6 +425,7 @@ def initial_attribute(owner: Any, name: str) -> Any:
 
 
 def place(entry: Entry) -> None:
+    from reitos.state.common import context_variables
     module, path, operation, *arguments = entry
     target = baseline.resolve(module, path)
     if operation == "update":

@@ -21,7 +21,7 @@ from reitos.analysis.source import parse_cell
 from reitos.state.common import reflection
 from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import MRO, class_name, find, is_a, lookup, python_class, solid_base
-from reitos.state.process import caches, patches, traits, unseen
+from reitos.state.process import caches, patches, traits
 
 Namespace = dict[str, object]
 # (source code, {first name of each dotted name in it: (module, path)})
@@ -306,6 +306,7 @@ def about_to_run(source, host):
 
 def examine(namespace, saved, repeated):
     """Examines the cells that have run since the last call. `saved`: packages with saved library state."""
+    from reitos.state.process import unseen
     first, start.first = start.first, None
     sources = cell_sources(namespace)
     if first is None or not isinstance(sources, list):

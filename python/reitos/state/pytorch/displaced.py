@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from reitos.resources import gate, pool_cuda
+from reitos.resources import gate
 from reitos.state.pytorch import autograd, device_memory, wrapper_tensors
 from reitos.wording.messages import message
 
@@ -127,6 +127,7 @@ def place(host: UntypedStorage, device: str) -> UntypedStorage:
 
     Under the gate this waits for a lease. Outside overflowing(), a full device raises MemoryError.
     """
+    from reitos.resources import pool_cuda
     torch = sys.modules["torch"]
     if device.startswith("cuda") and not torch.cuda.is_initialized() and pool_cuda.must_not_start():
         return _without_device(host, device, "no GPU of the pool is attached")

@@ -10,7 +10,6 @@ from typing import Any
 
 from reitos.resources import gate
 from reitos.state.common.errors import capture_setting
-from reitos.state.pytorch import stream_pool
 from reitos.wording.messages import message
 
 Option = tuple[Callable[[Any], Any], Callable[[Any, Any], object]]  # read(torch), write(torch, value)
@@ -88,6 +87,7 @@ def current_stream(torch: Any) -> int | None:
 
 
 def set_current_stream(torch: Any, stream_id: int | None) -> None:
+    from reitos.state.pytorch import stream_pool
     torch.cuda.set_stream(stream_pool.find(torch.device("cuda", last_device), stream_id or 0))
 
 

@@ -8,9 +8,9 @@ import sys
 from reitos.state.common.restored import RUNNING_CELL, Report, missing_of, shown
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
-from reitos.state.objects import generators, load_notes
+from reitos.state.objects import load_notes
 from reitos.state.pytorch import torch_options
-from reitos.state.restoring import image_loader, placement
+from reitos.state.restoring import placement
 from reitos.wording.messages import message
 
 DURABLE_S = 30  # for what has changed since the last version
@@ -25,6 +25,8 @@ class Checkout:
     def load_version(self, version, shell=None, here=None, names=(), lineage=None, resumes=False, **options):
         """(the daemon's answer, report) of a version that is loaded as state.load() does it. Of the dict
         `names`, which is the state of version `here`, those stay that are the same in both."""
+        from reitos.state.objects import generators
+        from reitos.state.restoring import image_loader
         answer, image = self.saver.ask("checkout", version=version, here=here, lineage=lineage)
         try:
             if not image:

@@ -9,7 +9,7 @@ import sys
 import time
 import types
 from collections.abc import Collection
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from reitos import _state
 from reitos.resources import gate
@@ -34,18 +34,10 @@ from reitos.state.daemon.channel import Closed, close_all, read_json
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.mirror_status import MirrorStatus
 from reitos.state.daemon.save_queue import SaveQueue
-from reitos.state.objects import load_notes, native_types
+from reitos.state.objects import load_notes
 from reitos.state.process import ambient, moved_folder, secret_values
 from reitos.state.process.packages import ImportWatch
-from reitos.state.restoring import (
-    creating_statement,
-    image_loader,
-    other_histories,
-    placement,
-    recompute_risks,
-    reloaded,
-    starting_values,
-)
+from reitos.state.restoring import other_histories, placement, reloaded, starting_values
 from reitos.state.restoring.deferral import Deferral
 from reitos.state.restoring.late import OBJECTS_MIN, Late
 from reitos.state.restoring.recovery_state import RecoveryState
@@ -55,6 +47,9 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 from reitos.wording import losses
 from reitos.wording.messages import coded, message
+
+if TYPE_CHECKING:
+    from reitos.state.restoring import recompute_risks
 
 RESTORE_S = 60  # for a daemon that may be starting, too, and has what is to be restored
 DECLINED_TAG = "before-clean-start"
@@ -306,6 +301,7 @@ class Recovery:
 
     def _plan_advice(self, restored: Any, returned: Collection[str] = ()) -> None:
         """`returned` names the missing variables that have been loaded since the restore."""
+        from reitos.state.restoring import recompute_risks
         needs_no_plan = {*restored.statements, *returned}
         lost = [name for name in restored.rebuildable() if name not in needs_no_plan]
         partial = losses.variables_of(self._notice).get(losses.PARTIAL, [])
@@ -440,6 +436,8 @@ class Recovery:
             secret_values.repeat_notes()  # variables that stay in place are not loaded again
 
     def _load(self) -> Any:
+        from reitos.state.objects import native_types
+        from reitos.state.restoring import creating_statement, image_loader
         version = self._queue.version
         image, self._image = self._image, None
         if image is None:

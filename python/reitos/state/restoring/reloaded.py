@@ -30,7 +30,6 @@ from reitos.state.common import continue_options, held_files, mark, reflection
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
 from reitos.state.common.restored import RUNNING_CELL, abridged
-from reitos.state.objects.fingerprint import SCALARS, Fingerprint
 from reitos.state.process import baseline, computed_defaults, modules
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -145,6 +144,7 @@ class Definitions:
 
 def _may_need_checksum(module: str, value: Any) -> bool:
     """Whether a variable may be, or have an attribute that is, summarized by its definition."""
+    from reitos.state.objects.fingerprint import SCALARS
     if type(value) in SCALARS or is_a(value, ModuleType):
         return False
     if type(value) is FunctionType:
@@ -201,6 +201,7 @@ def module_of(variable: str, known: Any) -> str:
 
 
 def summarize(name: str, variables: dict[str, Any]) -> dict[str, Any]:
+    from reitos.state.objects.fingerprint import Fingerprint
     content, written = vars(sys.modules[name]), modules.start.loaded[name][1]
     version = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime((written or 0) / 1e9))
     if isinstance(content.get("__version__"), str):
@@ -257,6 +258,7 @@ def without_state(name: str, variables: list[str]) -> list[str]:
 def find_outdated(name: str, saved: dict[str, Any], initial: dict[str, int | None]) -> list[str]:
     """The `saved` variables of an unedited module that come from the environment of an earlier process.
     `initial` has that process's summaries."""
+    from reitos.state.objects.fingerprint import Fingerprint
     found = []
     for variable, value in saved.items():
         new = value_of(name, variable)

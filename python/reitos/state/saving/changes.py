@@ -19,7 +19,7 @@ from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.reflection import own_modules
 from reitos.state.common.restored import shown
 from reitos.state.common.timers import timers
-from reitos.state.objects import findings, placeholders, service_threads
+from reitos.state.objects import findings
 from reitos.state.process import library_state, modules, secret_values
 from reitos.state.pytorch import device_memory
 from reitos.state.saving.time_budget import Costs, SaveTooSlow
@@ -241,6 +241,7 @@ class Changes:
 
     def encode(self, names, ambient, fd, only, check, stop=None, patient=False, seconds=None):
         """(report or None, info, names that are needed too)"""
+        from reitos.state.objects import service_threads
         slow = self.slow.copy()
 
         def once(refused):
@@ -259,6 +260,7 @@ class Changes:
         return self.watchdog.run(attempt, names)
 
     def encode_once(self, names, ambient, fd, only, check, stop, patient, seconds, refused):
+        from reitos.state.objects import placeholders, service_threads
         info, more, sizes, self.just_lost = {}, set(), {}, {}
         concealer = secret_values.Concealer(self.namespace)
 
@@ -302,6 +304,7 @@ class Changes:
 
     def note_hidden(self, hidden, names, info):
         """Reports the variables that share an unreported placeholder (placeholders.py) and can use it."""
+        from reitos.state.objects import placeholders
         sharing, size = {name for _, name, _ in hidden.values()}, 0
         while len(sharing) > size:
             size = len(sharing)
@@ -311,6 +314,7 @@ class Changes:
         self.just_lost.update(placeholders.find_hidden(hidden, candidates))
 
     def has_vital_loss(self, name):
+        from reitos.state.objects import placeholders
         return any(type(why) is placeholders.Vital for why in self.lost.get(name, {}).values())
 
     def unsaved_names(self):

@@ -15,12 +15,13 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import Protocol, TypedDict
+from typing import TYPE_CHECKING, Protocol, TypedDict
 
 from reitos.state.common import model_caches
 from reitos.state.common.model_caches import FileVersion
-from reitos.state.saving import weight_files
-from reitos.state.saving.weight_files import Extent
+
+if TYPE_CHECKING:
+    from reitos.state.saving.weight_files import Extent
 
 SUFFIXES = ".safetensors", ".bin", ".pt", ".pth", ".ckpt"
 TENSOR_MIN, PIECE = 1 << 20, 32 << 10  # as STATE_BUFFER_MIN and STATE_PIECE
@@ -75,6 +76,7 @@ class ModelFile:
 
     def read(self, sizes: set[int]) -> None:
         """Finds the ranges of the tensors with these sizes. Raises OSError."""
+        from reitos.state.saving import weight_files
         if self.tensors is None:
             with io.BufferedReader(io.FileIO(self.path)) as file:  # the notebook may wrap open()
                 self.tensors = weight_files.list_tensors(file, TENSOR_MIN)

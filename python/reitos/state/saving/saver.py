@@ -34,7 +34,6 @@ from reitos.state.pytorch.device_barrier import Outcome
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.coalesce import Coalescer
-from reitos.state.saving.flushing import flush_libraries
 from reitos.state.saving.health import Health
 from reitos.state.saving.held import Held
 from reitos.state.saving.image_writer import collect, combine
@@ -293,6 +292,7 @@ class Saver:
 
         may_reuse: skip the libraries and settings if nothing can have changed them (surroundings.py).
         """
+        from reitos.state.saving.flushing import flush_libraries
         surroundings = self._cells.surroundings
         last = surroundings.find_current() if may_reuse else None
         if last is None:

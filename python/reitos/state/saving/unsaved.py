@@ -12,7 +12,6 @@ from typing import Any
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import abridged, internal_cause, missing_of, shortened, shortened_path
-from reitos.state.objects.placeholders import Vital
 from reitos.state.process import secret_values
 from reitos.state.saving.changes import Changes
 from reitos.wording import stored_reasons
@@ -55,6 +54,7 @@ class UnsavedNotice:
             self._request = request
 
     def after_capture(self) -> None:
+        from reitos.state.objects.placeholders import Vital
         if self._request is not None and (warning := secret_values.take_warning()):
             self.show(warning)
         missing = {name: why for name, why in missing_of(self._changes.missing).items()

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import ast
 import types
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from reitos.autosave.checking.reach.lasting_obstacle import LastingObstacle
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.frames import call_stack
 from reitos.autosave.frames.boundaries import Site
 from reitos.autosave.frames.call_stack import Level
+
+if TYPE_CHECKING:
+    from reitos.autosave.checking.reach.lasting_obstacle import LastingObstacle
 
 
 class LoopObstacle(NamedTuple):

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import ast
 import re
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.frames.call_stack import Level, is_library
-from reitos.autosave.frames.position import Position
 from reitos.state.common.reflection import class_name
 from reitos.state.common.restored import RUNNING_CELL, excerpt
 from reitos.wording import losses
 from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.autosave.frames.position import Position
 
 LOOPS = "the state of its loops"
 LOCAL = re.compile(r"\['functions'\]\[(\d+)\]\['(?:variables|cells)'\]\['(\w+)'\]")

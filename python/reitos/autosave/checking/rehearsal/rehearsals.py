@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING
 from reitos import _state
 from reitos.autosave.checking.reach.obstacles import describe_local
 from reitos.autosave.checking.rehearsal.earlier_passes import EarlierPasses, Pass, make_key
-from reitos.autosave.frames.position import Position
 from reitos.autosave.records.verdict import CHECKED, UNCHECKED, Verdict
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import text_of
@@ -34,6 +33,7 @@ from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.checking.rehearsal.process import Rehearsal
+    from reitos.autosave.frames.position import Position
     from reitos.autosave.saving.running_cell import RunningCell
 
 RETRY_S = 0.5

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from reitos.autosave.checking.witness import places, steps, storage
-from reitos.autosave.checking.witness.recorder import Recorder
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.records.verification import DIFFERS, PENDING, WORST_FIRST, Verification
 from reitos.state.common.event import Event
@@ -15,6 +13,7 @@ from reitos.state.saving.saver import Saver
 from reitos.wording import messages
 
 if TYPE_CHECKING:
+    from reitos.autosave.checking.witness.recorder import Recorder
     from reitos.autosave.checking.witness.verifier import Verifier
     from reitos.autosave.continuing.continued_output import ContinuedOutput
     from reitos.autosave.saving.running_cell import RunningCell
@@ -44,6 +43,7 @@ class Witnessing:
 
     def approach(self, levels: list[Level]) -> None:
         """Records the boundary of the next savepoint."""
+        from reitos.autosave.checking.witness import places
         self._is_recordable = not places.is_adapted(levels[-1])
 
     def is_expected(self) -> bool:
@@ -61,6 +61,7 @@ class Witnessing:
 
     def after_savepoint(self, levels: list[Level]) -> None:
         """Starts the witness of the savepoint at this boundary."""
+        from reitos.autosave.checking.witness.recorder import Recorder
         cell = self._cell
         folder = cell.execution.unsaved.log
         if folder is None or not self._is_recordable:
@@ -73,6 +74,7 @@ class Witnessing:
 
     def _mark_final(self) -> None:
         """Records that no step follows the savepoint. The request to stop may have come while it was taken."""
+        from reitos.autosave.checking.witness import steps, storage
         folder = self._cell.execution.unsaved.log
         if folder is None:
             return

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos.autosave.files.inputs import pacing
 from reitos.autosave.files.inputs.file_states import FileState, FolderState
 from reitos.autosave.files.inputs.sites import (
     BEFORE_LOOPS,
@@ -33,6 +32,7 @@ class Variable:
 
     def only_paces_loop(self, name: str) -> bool:
         """Returns whether only the loop has read this variable, and only to sleep or to end the run."""
+        from reitos.autosave.files.inputs import pacing
         if self.was_computed_with or not is_read_by_loop(self.sites):
             return False
         return all(pacing.is_pacing(name, *reader) for reader in self.readers.copy())

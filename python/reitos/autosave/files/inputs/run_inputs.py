@@ -16,14 +16,13 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files import named_files
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.evidence import Gather
-from reitos.autosave.files.inputs import arguments, file_states, lines, older_savepoints, recorder
+from reitos.autosave.files.inputs import arguments, file_states, older_savepoints, recorder
 from reitos.autosave.files.inputs.arguments import CommandLine
-from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.files.inputs.completion import Completion
 from reitos.autosave.files.inputs.file_changes import Comparison, FileChanges
 from reitos.autosave.files.inputs.file_states import FileState, FolderState
@@ -33,12 +32,15 @@ from reitos.autosave.files.inputs.sites import RunningCall, is_read_by_loop
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.written_files import WrittenFiles
-from reitos.autosave.planning.changes import ChangePlan
 from reitos.resources import job_values
 from reitos.state.common import continue_options
 from reitos.state.common.restored import abridged
 from reitos.state.process import moved_folder, packages
 from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.autosave.files.inputs.changed import ChangedInputs
+    from reitos.autosave.planning.changes import ChangePlan
 
 
 def _set_variable(name: str, value: str | None) -> None:
@@ -82,6 +84,8 @@ class RunInputs:
 
     def draft(self, running: dict[str, Any], plan: ChangePlan, gather: Gather) -> ChangedInputs:
         """Adds a line to the plan for each input that differs. Returns those that concern the set-up."""
+        from reitos.autosave.files.inputs import lines
+        from reitos.autosave.files.inputs.changed import ChangedInputs
         self._as_saved = continue_options.AS_SAVED in continue_options.chosen()
         self._read_saved(running)
         present_job = job_values.present() | arguments.given.job

@@ -10,13 +10,12 @@ from __future__ import annotations
 import json
 import os
 import re
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files.checks.evidence import Gather
 from reitos.autosave.files.checks.outputs import GENERATED_NAME
 from reitos.autosave.files.inputs import arguments, variable_reads
 from reitos.autosave.files.inputs.record import Record
-from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.resources import job_values
 from reitos.state.common import continue_options, names
 from reitos.state.common.restored import abridged
@@ -24,6 +23,9 @@ from reitos.state.frames import NotResumable
 from reitos.state.process import scratch_folders
 from reitos.state.process.scratch_folders import SAMPLE_BYTES, Move
 from reitos.wording.messages import from_record, message, to_record
+
+if TYPE_CHECKING:
+    from reitos.autosave.planning.changes import ChangePlan
 
 PER_JOB_VARIABLES = "SLURM_TMPDIR", "PBS_JOBFS", "_CONDOR_SCRATCH_DIR"  # the scheduler empties these
 USES_TEMPFILE = re.compile(r"\b(gettempdir|mkdtemp)\b")
@@ -72,6 +74,7 @@ class ScratchFiles:
 
     def draft(self, inputs: dict[str, Any], plan: ChangePlan, gather: Gather) -> None:
         """Adds the moved folders to the plan, and asks for consent if any rank lacks its files."""
+        from reitos.autosave.planning.changes import Change, Kind, Verdict
         settings = {contents[:SAMPLE_BYTES] for contents in inputs.get("contents", {}).values()}
         problems = []
         for move in scratch_folders.moves:
@@ -109,6 +112,7 @@ class ScratchFiles:
         return ""
 
     def _report(self, move: Move, plan: ChangePlan) -> None:
+        from reitos.autosave.planning.changes import Change, Kind, Verdict
         variable = f"${move.variable}"
         if move.new != move.old:
             plan.add(Change(Kind.ENVIRONMENT, variable, Verdict.CERTAIN, move.old, move.new))

@@ -24,7 +24,6 @@ from reitos.autosave.saving.workers import workers
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name
-from reitos.state.objects import placeholders
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -120,6 +119,7 @@ class Rebuilding:
 
     def encoding(self) -> contextlib.AbstractContextManager[None]:
         """Surrounds the encoding of a savepoint."""
+        from reitos.state.objects import placeholders
         return placeholders.keeping_gaps() if self.keeps_gaps else contextlib.nullcontext()
 
     def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:

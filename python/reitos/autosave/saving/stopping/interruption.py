@@ -36,7 +36,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.frames import call_stack
 from reitos.autosave.frames.boundaries import Boundaries
 from reitos.autosave.frames.call_stack import Level
-from reitos.autosave.saving.stopping import interrupt_reach, interrupt_scope
+from reitos.autosave.saving.stopping import interrupt_reach
 from reitos.patches.patching import Patch
 from reitos.resources import gate
 from reitos.state.common import gate_interrupt, held_interrupts
@@ -46,6 +46,7 @@ from reitos.state.saving.saver import Saver
 
 if TYPE_CHECKING:
     from reitos.autosave.saving.running_cell import RunningCell
+    from reitos.autosave.saving.stopping import interrupt_scope
 
 POLL_S = 0.1
 SOON_S = 0.001
@@ -152,6 +153,7 @@ class Interruption:
 
     def _watch_loop(self, frame: FrameType) -> bool:
         """Makes a savepoint due, and returns whether the running loop may reach it."""
+        from reitos.autosave.saving.stopping import interrupt_scope
         cell = self._cell
         if call_stack.find_wait_for_children(frame):
             return False

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from reitos.autosave import NotResumable
 from reitos.autosave.checking import protection
-from reitos.autosave.frames.position import Position, edited_scripts
 from reitos.autosave.records import verdict
 from reitos.autosave.saving.timeline.savepoints import Autosave, find_named
 from reitos.state.common.event import Event
@@ -32,6 +31,7 @@ from reitos.state.saving.saver import Saver
 from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
+    from reitos.autosave.frames.position import Position
     from reitos.autosave.saving.running_cell import RunningCell
 
 SWITCH = "REITOS_STEP_ASIDE"
@@ -172,6 +172,7 @@ class Preemption:
             self._loss = self._find_loss(position)
 
     def _find_loss(self, position: Position) -> str | None:
+        from reitos.autosave.frames.position import edited_scripts
         try:
             with self._cell.files.unobserved():
                 if scripts := edited_scripts(position["top_levels"]):

@@ -14,7 +14,7 @@ from reitos.autosave.files.checks import evidence, state_files, unsaved_time
 from reitos.autosave.files.checks.outputs import Outputs
 from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
-from reitos.autosave.frames import loss, progress
+from reitos.autosave.frames import progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records.verdict import FAILED, Verdict, advise
@@ -24,7 +24,7 @@ from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.daemon.save_queue import Save
-from reitos.state.objects import compressed_logs, open_files, temporary_folders
+from reitos.state.objects import compressed_logs, open_files
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.wording.messages import message, to_record
 
@@ -252,6 +252,7 @@ class Execution:
 
     def note_boundary(self, levels: list[Level], log: Callable[[str], None]) -> None:
         """Reads the counters and the loss for the savepoint that is about to be taken."""
+        from reitos.autosave.frames import loss
         self.counters = progress.describe_counters(levels)
         try:
             self._loss = loss.find(levels, self._loss_name)
@@ -316,6 +317,7 @@ class Execution:
 
         has_waited: for a child that returns its own files.
         """
+        from reitos.state.objects import temporary_folders
         reopening, open_files.reopening = open_files.reopening, None
         reopened, notices = reopening.files if reopening else [], []
         if written:

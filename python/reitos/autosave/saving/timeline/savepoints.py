@@ -7,14 +7,13 @@ import datetime
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import markers, verdict, ways
 from reitos.autosave.records.command import INEXACT, is_command
-from reitos.autosave.records.fork_point import ForkPoint
 from reitos.autosave.records.verification import Verification
 from reitos.autosave.records.ways import Gaps
 from reitos.autosave.saving.timeline.execution import Execution, key_of, left_name, savepoint_names
@@ -28,6 +27,9 @@ from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.saver import Saver
 from reitos.wording.messages import coded, from_record, message
+
+if TYPE_CHECKING:
+    from reitos.autosave.records.fork_point import ForkPoint
 
 ANCESTORS_MAX = 10_000
 

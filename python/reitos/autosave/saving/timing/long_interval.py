@@ -11,13 +11,16 @@ import sys
 import time
 import types
 from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from reitos.autosave.checking.reach.obstacles import name_locals
-from reitos.autosave.frames.position import Position
 from reitos.autosave.saving.timing.schedule import RESUMABLE_SHARE, Schedule
 from reitos.state.common.restored import RUNNING_CELL, counted
 from reitos.state.common.timers import timers
 from reitos.wording.messages import message
+
+if TYPE_CHECKING:
+    from reitos.autosave.frames.position import Position
 
 # Rough rates, which only weigh many small objects against few large ones.
 OBJECT_S = 1e-6

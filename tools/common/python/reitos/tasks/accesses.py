@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import importlib.metadata
 import os
 import sys
 import threading
@@ -43,8 +44,8 @@ def start_auditing() -> bool:
     if "reitos.repeat.session" not in sys.modules:  # the kernel and its forks already have the hooks
         EnvironmentAudit(lambda frame: is_user_module(frame.f_globals.get("__name__")))
         SEARCHES.replace(FileFinder, "find_spec", find_spec_narrowly)
-        for name in "importlib.metadata", "importlib_metadata":
-            import_hooks.when_imported(name, narrow_metadata_searches)
+        narrow_metadata_searches(importlib.metadata)  # once it is loaded, reitos.distributions uses it too
+        import_hooks.when_imported("importlib_metadata", narrow_metadata_searches)
     return True
 
 
