@@ -1,7 +1,7 @@
 openapi: 3.0.3
 info:
   title: REITOS
-  version: 0.5.0
+  version: 0.6.0
   description: >-
     The HTTP API of reitosd: the Jupyter Server API, and REITOS extensions under /reitos/api.
     Errors are JSON objects {message, reason}. Paths are relative to the base URL.

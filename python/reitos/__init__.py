@@ -1,7 +1,7 @@
 """REITOS: notebooks whose kernels start at once and keep their state."""
 
 # The only source of the version; docs/internals/releasing.md says how to change it.
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 
 def savepoint(wait=60.0):
