@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from broker import HOLDS, WAITS, Broker, BrokerClient, frame
 from daemon import BUILD
+from live_notebook import Notebook
 from waiting import DEADLINE, wait_until
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="other user IDs need root")
@@ -239,3 +240,28 @@ def test_default_socket_is_detected(start):
     model = json.loads(subprocess.check_output(
         ["unshare", "--mount", "sh", "-c", script, BUILD / "reitos", broker.folder], env=broker.env))
     assert model["broker"] == "/run/reitos-broker/broker.sock" and len(model["devices"]) == 1
+
+
+@pytest.mark.parametrize("policy, shown", [
+    ("interactive", "interactive (fair-share with preemption)"), ("fair-share", "fair-share")])
+def test_devices_names_the_policy_as_it_is_configured(start, policy, shown):
+    broker = start(lend_policy=policy)
+    assert f"policy   {shown}" in broker.run("devices").stdout.splitlines()
+    assert broker.json("devices")["policy"] == "fair-share"
+
+
+def test_devices_names_own_notebooks_and_explains_other_kernels(start, daemon_factory):
+    broker = start(simulated_devices=3)
+    daemon = daemon_factory(broker=broker.socket)
+    notebook = Notebook(daemon, "train.ipynb")
+    notebook.run("%reitos hold 5m gpu=1")
+    bare = notebook.server.start_kernel()
+    notebook.server.connect(bare).execute("%reitos hold 5m gpu=1")
+    job = BrokerClient(broker)
+    assert job.acquire(kernel="exec:4711:python")["granted"]
+
+    own = broker.run("devices", "--data", daemon.data).stdout
+    assert " train.ipynb " in own and f" {bare[:8]} (no notebook) " in own, own
+    others = broker.run("devices").stdout
+    assert f" {notebook.kid[:8]} (on another server) " in others and " exec:4711:python " in others, others
+    assert notebook.kid in [loan["kernel"] for loan in broker.json("devices")["loans"]]

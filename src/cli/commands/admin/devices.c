@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "broker/query.h"
 #include "cli/core/ask.h"
+#include "gate/protocol.h"
 #include "shimc/shimc.h"
 
 #define ASK_MS 5000
@@ -24,13 +25,26 @@ static char *joined(const json_t *list)
     return b.data ? buf_steal(&b) : xstrdup("");
 }
 
-/* Notebook of a kernel; its id when it has none. */
-static const char *notebook(const json_t *kernels, const char *id)
+/* Returns the NOTEBOOK column for a kernel or job. Only a kernel's own server knows its notebook,
+ * because the broker receives no names. The caller frees the result. */
+static char *describe_owner(const json_t *kernels, const char *id)
 {
-    const json_t *k;
-    const char *path =
-        ask_pick(kernels, id, &k, NULL) < 0 ? "" : shimc_notebook(json_object_get(k, "annotation"));
-    return *path ? path : id;
+    const json_t *kernel;
+    if (!*id || !strncmp(id, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX)))
+        return xstrdup(id);
+    if (ask_pick(kernels, id, &kernel, NULL) < 0)
+        return xasprintf("%.8s (on another server)", id);
+    const char *path = shimc_notebook(json_object_get(kernel, "annotation"));
+    return *path ? xstrdup(path) : xasprintf("%.8s (no notebook)", id);
+}
+
+/* The answer has the queue's order and the preemption, which `interactive` sets together. */
+static const char *describe_policy(const json_t *answer)
+{
+    const char *order = json_get_str(answer, "policy", "none");
+    if (!strcmp(order, "fair-share") && json_get_int(answer, "preempt_s", 0) > 0)
+        return "interactive (fair-share with preemption)";
+    return order;
 }
 
 static void print_device(const json_t *v)
@@ -108,14 +122,14 @@ static void print_tenants(struct cli *c, const json_t *answer, const json_t *ker
     json_t *v;
     json_array_foreach(json_object_get(answer, "tenants"), i, v)
     {
+        autofree char *owner = describe_owner(kernels, json_get_str(v, "kernel", ""));
         autofree char *devices = joined(json_object_get(v, "devices"));
         autofree char *state =
             xasprintf("%s%s", residency_of(v),
                       json_get_bool(v, "checkpointable", 1) ? "" : ", cannot be checkpointed");
         json_array_append_new(rows, json_pack("{s:s,s:s,s:I,s:s,s:s}", "user",
-                                              json_get_str(v, "user", ""), "notebook",
-                                              notebook(kernels, json_get_str(v, "kernel", "")),
-                                              "mib", (json_int_t)json_get_int(v, "memory", 0) >> 20,
+                                              json_get_str(v, "user", ""), "notebook", owner, "mib",
+                                              (json_int_t)json_get_int(v, "memory", 0) >> 20,
                                               "state", state, "devices", devices));
     }
     if (!json_array_size(rows))
@@ -139,8 +153,8 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     const char *broker = json_get_str(answer, "broker", NULL);
     if (broker)
         printf("broker   %s\n", broker);
-    printf("policy   %s\ncores    %s\nmemory   %lld MiB\n", json_get_str(answer, "policy", "none"),
-           cores, (long long)(json_get_int(answer, "memory", 0) >> 20));
+    printf("policy   %s\ncores    %s\nmemory   %lld MiB\n", describe_policy(answer), cores,
+           (long long)(json_get_int(answer, "memory", 0) >> 20));
     long long preempt_s = json_get_int(answer, "preempt_s", 0);
     if (preempt_s > 0)
         printf("preempt  long runs give way to others after %lld s\n", preempt_s);
@@ -161,14 +175,15 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     autojson json_t *rows = json_array();
     json_array_foreach(json_object_get(answer, "loans"), i, v)
     {
+        autofree char *owner = describe_owner(kernels, json_get_str(v, "kernel", ""));
         autofree char *has = joined(json_object_get(v, "devices"));
         autofree char *on = joined(json_object_get(v, "cores"));
         autofree char *state = state_of(v);
         json_array_append_new(
             rows, json_pack("{s:s,s:s,s:s,s:s,s:s,s:s,s:I}", "user", json_get_str(v, "user", ""),
-                            "notebook", notebook(kernels, json_get_str(v, "kernel", "")), "state",
-                            state, "need", json_get_str(v, "request", json_get_str(v, "need", "")),
-                            "devices", has, "cores", on, "seconds",
+                            "notebook", owner, "state", state, "need",
+                            json_get_str(v, "request", json_get_str(v, "need", "")), "devices", has,
+                            "cores", on, "seconds",
                             (json_int_t)json_number_value(json_object_get(v, "seconds"))));
     }
     if (json_array_size(rows))
