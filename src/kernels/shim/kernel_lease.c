@@ -159,7 +159,7 @@ static void tell_pause(struct kernel *k, int begins)
     k->lease->paused_us += begins ? -now : now;
     autofree char *text =
         begins ? xstrdup("Paused so that other cells can run. It resumes automatically.")
-               : xasprintf("Paused for %.1f s so that other cells could run.",
+               : xasprintf("Paused for a total of %.1f s so that other cells could run.",
                            (double)k->lease->paused_us / 1e6);
     show(k, MSG_CELL_PAUSED, text, k->lease->pauses++ > 0);
 }

@@ -539,7 +539,7 @@ def test_long_cells_make_room(pair):
     r = a.collect(runs)
     assert r.text == "all of it\n" and "Paused" in a.shown(r)
     was, text = saved(a, 0)
-    assert re.match(r"Paused for \d+\.\d s", was) and text == "all of it\n"
+    assert re.match(r"Paused for a total of \d+\.\d s", was) and text == "all of it\n"
 
     def logged():
         lines = "".join(path.read_text() for path in Path(a.d.data, "usage").glob("*.jsonl")).splitlines()
