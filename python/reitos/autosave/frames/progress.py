@@ -109,6 +109,18 @@ def ask_adapter(level: Level) -> dict[str, int] | None:
     return found
 
 
+def _is_library_counter_shown(name: str, has_gap: bool) -> bool:
+    """Returns whether a counter of a library's loop tells the user how far the run has come.
+
+    has_gap: an enclosing loop has no counter, so this one starts over without a visible reason.
+    """
+    if counts_epochs(name):
+        return True
+    if has_gap:
+        return False
+    return LIBRARY_COUNTERS.search(name) is not None
+
+
 def _counters(levels: list[Level]) -> Iterator[Counter]:
     """Outermost first. A trainer's own account replaces the loops from there on.
 
@@ -128,7 +140,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             is_users = not is_library(level.frame.f_code)
             iterator = level.stack().iterators.get(loop) if is_in_epoch else None
             taken = batches_taken(iterator)
-            if name and (is_users or counts_epochs(name) or (LIBRARY_COUNTERS.search(name) and not has_gap)):
+            if name and (is_users or _is_library_counter_shown(name, has_gap)):
                 unit = _unit_of_total(loop) if is_outermost else "step" * (taken is not None)
                 is_in_epoch = counts_epochs(name) or unit == "epoch"
                 yield Counter(name, frame_reader.value_of(level.frame, name), is_innermost, unit, has_gap)
@@ -179,6 +191,25 @@ def _unit_of(counter: Counter) -> str:
     return "iteration" if unit == "iter" else unit
 
 
+def _describe_counter(counter: Counter, outer: list[str]) -> str | None:
+    """Returns a text such as "step 1,250", or None if those of the enclosing loops, `outer`, say enough."""
+    name, value = counter.name, counter.value
+    outer_units = [word.partition(" ")[0] for word in outer]
+    unit = _unit_of(counter)
+    if unit and unit not in outer_units:
+        return f"{unit} {value:,}"
+    if is_placeholder(name) or INDICES.fullmatch(name):
+        if outer_units[-1:] == ["epoch"]:
+            return f"step {value:,}"
+        if len(outer) == 2 and "=" not in outer[1]:
+            return None  # "epoch 4, batch 9" needs no "i = 1"
+    if not is_placeholder(name):
+        return f"{name[:NAME_MAX]} = {value}"
+    if "iteration" in outer_units:
+        return None
+    return f"iteration {value:,}"
+
+
 def describe_place(levels: list[Level]) -> str | None:
     """As in "at epoch 3, step 1,250". None unless the counters are like those of a training."""
     counters = list(_counters(levels))[:COUNTERS_MAX]
@@ -188,23 +219,12 @@ def describe_place(levels: list[Level]) -> str | None:
         return None
     words: list[str] = []
     for counter in counters:
-        name, value = counter.name, counter.value
-        unit = _unit_of(counter)
-        if f"{name} {value:,}" in words:
+        if f"{counter.name} {counter.value:,}" in words:
             continue  # an inner `while` tests the counter of an outer loop
-        is_index = is_placeholder(name) or bool(INDICES.fullmatch(name))
-        if unit and not any(word.startswith(f"{unit} ") for word in words):
-            words.append(f"{unit} {value:,}")
-        elif words and words[-1].startswith("epoch ") and is_index:
-            words.append(f"step {value:,}")
-        elif is_index and len(words) == 2 and "=" not in words[1]:
-            break  # "epoch 4, batch 9" needs no "i = 1"
-        elif is_placeholder(name):
-            if any(word.startswith("iteration ") for word in words):
-                break
-            words.append(f"iteration {value:,}")
-        else:
-            words.append(f"{name[:NAME_MAX]} = {value}")
+        word = _describe_counter(counter, words)
+        if word is None:
+            break
+        words.append(word)
     if len(counters) == 1 and counters[0].is_innermost and levels[-1].point[0] == NEXT_ITEM:
         return message("place-at", position=f"the end of {words[0]}")
     return message("place-at", position=", ".join(words))

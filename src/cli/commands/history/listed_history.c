@@ -15,7 +15,7 @@ static bool is_notebook(const json_t *run)
     return !strcmp(json_get_str(run, "kind", ""), "notebook");
 }
 
-/* A notebook that exists has started anew, and does not inherit the history of a namesake. */
+/* A notebook that exists has its own history, and does not inherit that of a namesake. */
 static bool is_namesake(const char *name, const json_t *run)
 {
     if (!versions_is_notebook(name) || access(name, F_OK) < 0)
@@ -61,8 +61,8 @@ int listed_history_find(const struct cli *c, const char *name, bool is_exact, js
     int rc = is_exact ? runs_find_only(c, name, &run, &why) : runs_find(c, name, &run, &why);
     if (rc == ERR_NOT_FOUND)
         return rc;
-    bool has_started_anew = versions_is_notebook(name) && access(name, F_OK) == 0;
-    if (rc < 0 && has_started_anew)
+    bool is_existing_notebook = versions_is_notebook(name) && access(name, F_OK) == 0;
+    if (rc < 0 && is_existing_notebook)
         return add_to_error(e, ERR_NOT_FOUND, why.msg);
     if (rc < 0)
         return err_set(e, rc, "%s", why.msg);
