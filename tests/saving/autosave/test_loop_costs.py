@@ -4,7 +4,6 @@ A savepoint makes about half of the calls that its budgets allow. An opened file
 """
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -82,8 +81,6 @@ def count_function_calls(cli: Cli) -> list[int]:
 
 def count_system_calls(cli: Cli) -> list[int]:
     """As count_function_calls(). It leaves out futex(), whose count depends on the timing of threads."""
-    if not shutil.which("strace"):
-        pytest.skip("needs strace")
     trace = cli.home / "trace"
     command = "strace", "-o", trace, "-e", "trace=!futex", BUILD / "reitos", *RUN
     subprocess.run(command, cwd=cli.work, env=cli.env, timeout=DEADLINE, check=True, stdout=subprocess.DEVNULL)

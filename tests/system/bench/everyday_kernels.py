@@ -187,7 +187,7 @@ def measure_idle(rounds: int, count: int = IDLE_KERNELS) -> Iterator[Row]:
         with ThreadPoolExecutor(4) as pool:
             opened = list(pool.map(lambda i: Notebook(server, f"{i}.ipynb"), range(count)))
             list(pool.map(lambda nb: nb.run("x = 1"), opened))
-        time.sleep(15)  # for the last saves, and the first measurement of each kernel after its cell
+            list(pool.map(Notebook.calm, opened))
         pids = server.server_pids()
         before = cpu_ns(pids)
         time.sleep(IDLE_S)
