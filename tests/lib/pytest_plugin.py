@@ -3,6 +3,8 @@
 import gc
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from daemon import Daemon
 from failure_report import FailureReport
 from gpu_lab import GpuLab
 from ledger import Ledger
+from long_cells import start_daemon
 from longest_first import LongestFirst
 from s3_server import Bucket, S3Server
 from shuffled import Shuffled, shares_a_fixture
@@ -121,6 +124,13 @@ def daemon():
         yield d.start()
     finally:
         d.close()
+
+
+@pytest.fixture(scope="module")
+def cue_daemon() -> Iterator[Daemon]:
+    """Starts a daemon whose kernels take savepoints only on the cues of autosave_cues.py."""
+    with closing(start_daemon()) as started:
+        yield started
 
 
 @pytest.fixture

@@ -195,6 +195,7 @@ def test_sigterm_to_the_job_or_its_first_process_takes_a_last_savepoint(job, kin
         assert done.returncode not in (0, -signal.SIGKILL, 128 + signal.SIGKILL)
         assert sum("The same command continues" in line for line in done.notices) == 1
         assert not any("SIGTERM" in line or "No savepoint" in line for line in done.notices)
+        assert not any("has taken no savepoint" in line for line in done.notices)
     job.assert_plain(job.launch(words=command), words)
     assert [job.count_steps(step) for step in range(8)] == [1] * 8
 

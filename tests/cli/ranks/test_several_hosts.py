@@ -243,7 +243,7 @@ def test_sigterm_does_not_wait_for_a_rank_that_has_crashed(hosts, job, action, c
 
 def test_a_job_reports_each_cause_of_a_missing_savepoint_once(hosts):
     assert hosts.run("ab", {1: "complain"}) == [0, 0]
-    notices = [line for line in hosts.notices if "No savepoint" in line]
+    notices = [line for line in hosts.notices if "no savepoint" in line.lower()]
     assert len(notices) == len(set(notices)) == 2
 
 

@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from long_cells import LongCellNotebook, start_daemon
+from long_cells import LongCellNotebook
 
 SETUP = """
 import glob, logging.handlers, os, shutil, sqlite3, tempfile
@@ -75,15 +75,9 @@ REVERSIBLE = {
 }
 
 
-@pytest.fixture(scope="module")
-def daemon():
-    with closing(start_daemon()) as started:
-        yield started
-
-
 @pytest.fixture
-def nb(daemon, request):
-    with closing(LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
+def nb(cue_daemon, request):
+    with closing(LongCellNotebook(cue_daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
         notebook.run(SETUP)
         yield notebook
 
@@ -157,8 +151,8 @@ native_writes.announce(patch, module, "save_somehow", lambda path, text: path)
 """
 
 
-def test_large_native_checkpoint_returns_after_each_crash(daemon, nb):
-    Path(daemon.env["PYTHONPATH"], "native.py").write_text(NATIVE_WRITER)
+def test_large_native_checkpoint_returns_after_each_crash(cue_daemon, nb):
+    Path(cue_daemon.env["PYTHONPATH"], "native.py").write_text(NATIVE_WRITER)
     nb.run("import native; large('w/last', 'old')")
     nb.run_until_killed(loop("seen.append(open('w/last').read(1))",
                              "native.save('w/last', str(i)); kill_if(i == 6, 'again')"))
@@ -169,8 +163,8 @@ def test_large_native_checkpoint_returns_after_each_crash(daemon, nb):
     assert content(nb.folder / "w/last")[0] == "7"
 
 
-def test_renamed_native_checkpoint_gets_no_second_name(daemon, nb):
-    Path(daemon.env["PYTHONPATH"], "native.py").write_text(NATIVE_WRITER)
+def test_renamed_native_checkpoint_gets_no_second_name(cue_daemon, nb):
+    Path(cue_daemon.env["PYTHONPATH"], "native.py").write_text(NATIVE_WRITER)
     nb.run("import native")
     nb.run_until_killed(loop("native.save_somehow('w/last', str(i))",
                              "if i == 5: os.rename('w/last', 'w/best')"))
@@ -209,6 +203,7 @@ def test_obstacle_only_brings_files_back(nb, name):
         before="log = open('w/log', 'w'); shutil.copytree('w/in', 'w/other')"))
     lines = [line for line in nb.shown(nb.run("%reitos continue")).splitlines() if "Files" in line]
     assert len(lines) == 1 and PARTIAL in lines[0] and cause in lines[0]
+    assert ("An unrelated program" in lines[0]) == name.startswith("child")
     assert nb.value("len(seen[3]), [each[-1] for each in seen]") == str((7, list("01234567")))
     assert words(nb, "log") == words(nb, "rows") == list("01234534567")
 
@@ -264,6 +259,29 @@ def test_caches_and_later_files_of_the_user_are_no_obstacle(nb):
     nb.run("Path('w/notes').write_text('mine')")
     assert "NOT" not in nb.shown(nb.run("%reitos continue"))
     assert words(nb, "rows") == list("01234567") and words(nb, "notes") == ["mine"]
+
+
+def continue_after_write_of_another_program(nb, name):
+    """Returns the notices of a cell that was killed after this process had written a file in its folder."""
+    nb.run("import sys, time; Path('helper.py').touch(); sys.path.append(os.getcwd()); import helper")
+    (nb.folder / name).touch()
+    wait = f"while i == 4 and not os.path.getsize('{name}'): Path('cue-hold').touch(); time.sleep(0.01)"
+    request = nb.run_until_held(loop("print(i, file=open('w/rows', 'a'))", wait))
+    (nb.folder / name).write_text("# changed")
+    assert [each["content"]["ename"] for each in nb.collect(request).of("error")] == ["KernelDied"]
+    return nb.shown(nb.run("%reitos continue"))
+
+
+@pytest.mark.parametrize("name", ["helper.py", ".notes.txt.swp", "other.ipynb", "nohup.out"])
+def test_edited_code_and_files_of_known_tools_are_no_obstacle(nb, name):
+    assert PARTIAL not in continue_after_write_of_another_program(nb, name)
+    assert words(nb, "rows") == list("01234567")
+
+
+def test_notice_says_that_an_unexplained_file_may_be_another_programs(nb):
+    notice = continue_after_write_of_another_program(nb, "other.log")
+    assert PARTIAL in notice and "or a second run, may have changed other.log." in notice
+    assert (nb.folder / "other.log").read_text() == "# changed"
 
 
 def test_rows_of_a_process_that_holds_the_same_log_stay(nb):

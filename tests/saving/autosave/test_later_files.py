@@ -24,15 +24,9 @@ def write(path, mib=0, mode='w'):
 """
 
 
-@pytest.fixture(scope="module")
-def daemon():
-    with closing(start_daemon()) as started:
-        yield started
-
-
 @pytest.fixture
-def nb(daemon, request):
-    with closing(LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
+def nb(cue_daemon, request):
+    with closing(LongCellNotebook(cue_daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
         notebook.run(SETUP)
         yield notebook
 

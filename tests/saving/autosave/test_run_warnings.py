@@ -1,11 +1,11 @@
 """A warning that a cell is not protected is revised when a savepoint follows, and when the cell ends."""
 
-from contextlib import closing
+import re
 from pathlib import Path
 
 import pytest
 from cli import PYTHON
-from long_cells import LongCellNotebook, start_daemon
+from long_cells import CUES, LongCellNotebook
 
 SET_UP = """from reitos.autosave import service
 def make_overdue():
@@ -15,15 +15,9 @@ def make_overdue():
 """
 
 
-@pytest.fixture(scope="module")
-def daemon():
-    with closing(start_daemon()) as started:
-        yield started
-
-
 @pytest.fixture
-def nb(daemon, request):
-    notebook = LongCellNotebook(daemon, request.node.originalname)
+def nb(cue_daemon, request):
+    notebook = LongCellNotebook(cue_daemon, request.node.originalname)
     notebook.run(SET_UP)
     return notebook
 
@@ -63,8 +57,16 @@ def test_a_command_keeps_its_warning_only_if_it_fails(nb, code):
     assert later == ([] if code else [""])
 
 
-def test_a_slow_import_gets_no_warning(nb, daemon):
-    Path(daemon.env["PYTHONPATH"], "slow_library.py").write_text(f"{SET_UP}make_overdue()")
+def test_a_command_that_has_a_savepoint_is_told_its_time(nb):
+    loop = "for i in range(3):\n    save_if(i == 0)\n    if i == 2:\n        make_overdue()"
+    (nb.folder / "train.py").write_text(f"{CUES}\n{SET_UP}{loop}")
+    shown, last = history_of_warning(nb.run(f"!{PYTHON} train.py"))
+    assert re.match(r"train.py: This script has taken no savepoint since \d\d:\d\d, because ", shown), shown
+    assert last == ""
+
+
+def test_a_slow_import_gets_no_warning(nb, cue_daemon):
+    Path(cue_daemon.env["PYTHONPATH"], "slow_library.py").write_text(f"{SET_UP}make_overdue()")
     assert not nb.run("import slow_library").of("display_data")
 
 

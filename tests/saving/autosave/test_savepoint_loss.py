@@ -44,15 +44,9 @@ CASES = [
 ]
 
 
-@pytest.fixture(scope="module")
-def daemon():
-    with closing(start_daemon()) as started:
-        yield started
-
-
 @pytest.fixture
-def nb(daemon, request):
-    with closing(LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
+def nb(cue_daemon, request):
+    with closing(LongCellNotebook(cue_daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
         notebook.run(SETUP)
         yield notebook
 
@@ -84,8 +78,8 @@ def test_continued_run_keeps_its_quantity(nb):
     assert later["autosave"]["continued_from"] == first["version"]
 
 
-def test_long_cell_publishes_and_pauses(nb, daemon):
-    data = Path(daemon.data)
+def test_long_cell_publishes_and_pauses(nb, cue_daemon):
+    data = Path(cue_daemon.data)
     request = nb.c.execute_async("for epoch in range(9):\n    print('at', epoch)\n"
                                  "    while epoch == 3:\n        time.sleep(0.01)")
     status = await_status(data, kernel=nb.kid, kind="kernel", position="epoch=3", last_line="at 3")
@@ -128,11 +122,11 @@ wait()
 """
 
 
-def test_status_does_not_count_as_a_write_of_the_cell(nb, daemon, tmp_path):
+def test_status_does_not_count_as_a_write_of_the_cell(nb, cue_daemon, tmp_path):
     flag = tmp_path / "go"
     nb.calm()
-    earlier = {each.get("execution") for each in read_all(Path(daemon.data))}
+    earlier = {each.get("execution") for each in read_all(Path(cue_daemon.data))}
     request = nb.c.execute_async(WAITS_WITHOUT_WRITING.replace("FLAG", repr(str(flag))))
-    await_status(Path(daemon.data), lambda each: each["execution"] not in earlier, kernel=nb.kid)
+    await_status(Path(cue_daemon.data), lambda each: each["execution"] not in earlier, kernel=nb.kid)
     flag.mkdir()
     assert nb.collect(request).text == "True []\n"

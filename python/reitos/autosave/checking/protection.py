@@ -197,10 +197,10 @@ class Protection:
         self._cause = why
         self._update()
         execution = self._execution
-        if self._cell.host.is_script:
-            notice = message("no-savepoint", why=why)
-        elif execution.where:
+        if execution.where:
             notice = message("savepoint-overdue", time=execution.time, why=why)
+        elif self._cell.host.is_script:
+            notice = message("no-savepoint", why=why)
         elif isinstance(why, Inexact):
             notice = message("savepoints-inexact", why=why)
         else:

@@ -16,7 +16,7 @@ from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAM
 from reitos.autosave.files.kept_copies import SUFFIX, KeptCopies
 from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, is_folder, node_at
 from reitos.autosave.files.undo_steps import CUT, UndoSteps, kept_link
-from reitos.autosave.files.records import Changes, Original
+from reitos.autosave.files.records import UNSEEN_WRITER, Changes, Original
 from reitos.state.common.ignored_paths import is_shared
 from reitos.state.common.restored import abridged
 from reitos.wording import losses, stored_reasons
@@ -85,6 +85,8 @@ class Rewind:
         causes = abridged([f"{shown(path)} ({stored_reasons.describe_file(why)})"
                            for path, why in steps.obstacles.items()])
         parts = [message("files-not-returned", causes=causes)]
+        if unseen := [path for path, why in steps.obstacles.items() if why == UNSEEN_WRITER]:
+            parts.append(message("files-of-unknown-writer", files=_list(unseen)))
         if brought := _outermost([*steps.fill], folders):
             parts.append(message("files-brought-back", files=_list(brought)))
         if steps.content:

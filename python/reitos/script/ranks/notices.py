@@ -44,7 +44,7 @@ def topic_of(line: str) -> str:
     """Returns what a notice is about. Each cause of a missing savepoint is a topic of its own."""
     note = Note(line)
     why = note.fields.get("why")
-    if note.code == "no-savepoint" and isinstance(why, str):
+    if note.code in ("no-savepoint", "savepoint-overdue") and isinstance(why, str):
         return protection.topic_of(why)
     return TOPICS.get(note.code or "", line)
 

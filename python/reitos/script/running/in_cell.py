@@ -28,7 +28,8 @@ NOTICES_MAX = 1 << 18  # bytes
 TOOL_CODES = {"not-own-program", "source-not-found"}  # nobody has asked for savepoints of a tool
 ROUTINE_CODES = {"continuing", "continuing-at", "step-skipped", "files-returned"}  # the others are warnings
 # These warnings no longer matter once the command has succeeded.
-PROTECTION_CODES = {"no-savepoint", "savepoint-after-all", "savepoints-need-consent", "check-failed"}
+PROTECTION_CODES = {"no-savepoint", "savepoint-overdue", "savepoint-after-all", "savepoints-need-consent",
+                    "check-failed"}
 
 
 def adopt(attempt: Attempt) -> bool:
