@@ -58,6 +58,32 @@ def main():
     atexit.register(lambda: log.write("end"))
 main()
 """
+# Statements after which only a library leads to `value`. The script's process has imported json before it runs.
+HOLDERS = {
+    "cycle on a module": "cycle = [value]; cycle.append(cycle); colorsys.held = cycle; del cycle",
+    "preloaded module": "json.held = value",
+    "class": "fractions.Fraction.held = value",
+    "preloaded class": "json.JSONEncoder.held = value",
+}
+HELD_BY_LIBRARY = """
+import colorsys, fractions, gzip, json, zipfile
+value = [gzip.open("log.gz", "wt"), zipfile.ZipFile("data.zip", "w")]
+value[0].write("text")
+value[1].writestr("member", "zipped")
+HOLD
+del value
+"""
+BUSY_LIBRARY = """
+import gzip, threading
+class Writer:
+    log = gzip.open("log.gz", "wb")
+    def run(self):
+        started.set()
+        threading.Event().wait()
+started = threading.Event()
+threading.Thread(target=Writer().run, daemon=True).start()
+started.wait()
+"""
 
 
 def prepare(source):
@@ -112,3 +138,29 @@ def test_a_file_that_only_an_exit_handler_holds_is_complete():
         (cli.work / "log.gz").unlink()
         cli(*RUN)
         assert gzip.decompress((cli.work / "log.gz").read_bytes()) == b"start end"
+
+
+@pytest.mark.parametrize("holder", HOLDERS)
+def test_files_that_only_a_library_holds_are_complete(holder):
+    def read(folder):
+        with zipfile.ZipFile(folder / "data.zip") as archive:
+            return gzip.decompress((folder / "log.gz").read_bytes()), archive.read("member")
+
+    source = HELD_BY_LIBRARY.replace("HOLD", HOLDERS[holder])
+    with prepare(source) as plain, prepare(source) as cli:
+        run_plainly(plain)
+        assert cli(*RUN).err == ""
+        assert read(cli.work) == read(plain.work) == (b"text", b"zipped")
+
+
+def test_an_own_object_that_only_a_library_holds_is_finalized():
+    with prepare("import helper, json\njson.JSONEncoder.held = helper.Farewell()") as cli:
+        assert cli(*RUN).out == run_plainly(cli) == "bye\n"
+
+
+def test_a_file_that_the_thread_of_a_library_uses_is_left_open():
+    with prepare("import busy") as cli:
+        (cli.home / "site-packages/busy.py").write_text(BUSY_LIBRARY)
+        for run in lambda: run_plainly(cli), lambda: cli(*RUN):
+            run()
+            assert len((cli.work / "log.gz").read_bytes()) < len(gzip.compress(b""))  # it has no trailer

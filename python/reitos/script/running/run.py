@@ -625,11 +625,13 @@ class Run:
         keeper = self._keeper
         if keeper.execution is None or keeper.continue_error:  # the script has not run
             return
+        own_files = keeper.file_activity.own_files
+        left_open = {fd: path for fd, path in events.writable_descriptors() if path not in own_files}
         if not keeper.is_forked:
-            events.flush(events.open_for_writing() - keeper.file_activity.own_files)
+            events.flush(set(left_open.values()))
         is_finished = self._has_succeeded and not self.is_ending_early()
         if is_finished or not self.has_saved():
-            finalizers.schedule(self._host.namespace)
+            finalizers.schedule(self._host.namespace, left_open.keys() - {1, 2})
 
     def _at_exit(self) -> None:
         keeper = self._keeper
