@@ -27,12 +27,7 @@ def versions(*cells, start=(START,), **options):
 
 
 N = "N = COUNT"
-NUMBERED_LOGS = """import os
-def make():
-    name = next(f'version_{n}' for n in range(99) if not os.path.exists(f'version_{n}'))
-    os.mkdir(name)
-    return name
-"""
+SAVE = "    with open(f'{out}/last', 'w') as f: f.write(str(e))\n    del f\n"
 APPEND = "    with open('log', 'a') as f: f.write(str(e))\n    del f\n"
 CONTINUING = {
     "count in another cell": versions(N, f"{LOOP}    print(e, w)\nw *= 2\nprint(N, log)"),
@@ -49,8 +44,11 @@ CONTINUING = {
         "    Path('last').write_text(str(w))\nPath('last').write_text('done')",
         edits={"log": None, "at0": None, "last": "other"},
     ),
-    "folders that the notebook names": versions(
-        N, f"{LOOP}    os.makedirs(f'saved/epoch{{e}}', exist_ok=True)"
+    "folder from an earlier cell": versions(
+        "out = 'saved'; os.makedirs(out, exist_ok=True)", N, f"{LOOP}{SAVE}"
+    ),
+    "folder that was there": versions(
+        N, f"out = 'saved'; os.makedirs(out, exist_ok=True)\n{LOOP}{SAVE}", files={"saved/other": ""}
     ),
     "objects of the cell itself": versions(
         "class Net:\n    def step(self): self.sum += random.random()\nnet = Net(); net.sum = 0\n"
@@ -106,13 +104,43 @@ STARTING_OVER = {
         N, f"os.environ['PAIR_A'] = '1'\n{LOOP}    print(os.getenv('PAIR_A'))\ndel os.environ['PAIR_A']"
     ),
     "folder": versions(N, f"os.makedirs('a', exist_ok=True); os.chdir('a')\n{LOOP}{APPEND}os.chdir('..')"),
-    "folder that a library names": versions(
-        N, "import logs", f"folder = logs.make()\n{LOOP}    print(f'{{e}}/{{N}}')",
-        files={"logs.py": NUMBERED_LOGS},
-    ),
+    "new folders": versions(N, f"{LOOP}    os.makedirs(f'saved/epoch{{e}}', exist_ok=True)"),
     "deep expression": versions(N, f"{LOOP}    w += {'+'.join('1' * 200)}"),
     "clock that is not marked": versions(N, f"t = time.monotonic()\n{LOOP}del t"),
 }
+
+# An installed library, whose code is not analyzed.
+RUN_FOLDERS = """import itertools, os, shutil
+def numbered():
+    name = next(f'run{n}' for n in itertools.count() if not os.path.exists(f'run{n}'))
+    os.mkdir(name)
+    return name
+def first_free():
+    for n in itertools.count():
+        try:
+            os.mkdir(f'run{n}')
+            return f'run{n}'
+        except FileExistsError:
+            pass
+def replaced():
+    if os.path.exists('run0'):
+        shutil.rmtree('run0')
+    os.mkdir('run0')
+    return 'run0'
+def emptied():
+    os.makedirs('run0', exist_ok=True)
+    for name in os.listdir('run0'):
+        os.remove(f'run0/{name}')
+    return 'run0'
+"""
+
+
+def in_library_folder(function, is_in_earlier_cell):
+    """Returns notebooks that write to a folder from a function of RUN_FOLDERS, and mention its name."""
+    set_up = f"out = run_folders.{function}()  # such as 'run0', 'run1' or 'run2'\n"
+    loop = f"{LOOP}{SAVE}open(f'{{out}}/after{{N}}', 'w').close()"
+    cells = (set_up, N, loop) if is_in_earlier_cell else (N, set_up + loop)
+    return versions("import run_folders", *cells)
 
 
 def random_loops(seed):

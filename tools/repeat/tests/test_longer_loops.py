@@ -42,6 +42,21 @@ def test_outputs_are_those_of_a_clean_run(cli):
     assert list_outputs(continued) == list_outputs(reused) == list_outputs(clean)
 
 
+def test_a_time_stamp_from_an_earlier_cell_keeps_the_earlier_run(cli):
+    libraries = cli.home / "site-packages"
+    libraries.mkdir()
+    (libraries / "runs.py").write_text(
+        "import os, time\ndef start():\n    name = f'run{time.time_ns()}'\n    os.mkdir(name)\n    return name"
+    )
+    cli.env["PYTHONPATH"] = str(libraries)
+    loop = f"for epoch in range(epochs):\n    {SLOW}; Path(folder, 'last.txt').write_text(str(epoch))"
+    write(cli, PARAMETERS, "import runs, time\nfrom pathlib import Path", "folder = runs.start()", loop)
+    repeat(cli)
+    assert repeat(cli).ran == []
+    repeat(cli, "-p", "epochs=3")
+    assert sorted(path.read_text() for path in cli.work.glob("run*/last.txt")) == ["1", "2"]
+
+
 @pytest.mark.extended
 def test_a_folder_with_a_time_stamp_keeps_the_earlier_run(cli):
     loop = (

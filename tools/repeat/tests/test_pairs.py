@@ -13,7 +13,7 @@ from cli import BUILD, PYTHON
 from clocks import CLOCKS, FILES, random_clocks
 from draws import CREATE, DRAWS, NUMPY, OBJECT, notebook, random_draws
 from edit_pairs import PAIRS
-from loop_pairs import CONTINUING, STARTING_OVER, random_loops
+from loop_pairs import CONTINUING, RUN_FOLDERS, STARTING_OVER, in_library_folder, random_loops
 from random_pairs import random_pair
 from variations import quick_and_extended
 
@@ -22,11 +22,14 @@ RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 50))
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
+    libraries = tmp_path_factory.mktemp("libraries") / "site-packages"
+    libraries.mkdir()
+    (libraries / "run_folders.py").write_text(RUN_FOLDERS)
     env = {
         "PATH": os.environ["PATH"],
         "HOME": str(tmp_path_factory.mktemp("home")),
         "PYTHONHASHSEED": "0",
-        "PYTHONPATH": str(BUILD / "python"),
+        "PYTHONPATH": f"{BUILD / 'python'}:{libraries}",
         "LD_PRELOAD": str(BUILD / "libreitos-audit.so"),
         "OPENBLAS_NUM_THREADS": "1",
     }
@@ -131,6 +134,15 @@ def test_a_longer_loop_continues(run, name, tmp_path):
 @pytest.mark.parametrize("name", quick_and_extended(list(STARTING_OVER), list(STARTING_OVER)[:4]))
 def test_a_longer_loop_that_may_differ_starts_over(run, name, tmp_path):
     assert raise_count(run, STARTING_OVER[name], tmp_path)[0] == [[], [], []]
+
+
+@pytest.mark.parametrize("is_in_earlier_cell", [False, True])
+@pytest.mark.parametrize("function", ["numbered", "first_free", "replaced", "emptied"])
+def test_a_longer_loop_in_the_folder_of_a_library(run, function, is_in_earlier_cell, tmp_path):
+    (tmp_path / "work").mkdir()
+    for cells in in_library_folder(function, is_in_earlier_cell).notebooks:
+        reply = compare_with_clean_run(run, cells, tmp_path / "work", tmp_path / "cache")
+        assert all(len(outputs) == 1 for outputs in reply["outputs"]), reply["outputs"]
 
 
 @pytest.mark.parametrize("seed", quick_and_extended(range(RANDOM_PAIRS), range(1)))

@@ -192,13 +192,14 @@ class CellAudit:
             return None
         found = add_unseen_renames(events.read_between(self._position, events.tell()))
         files = self._files.peek(found, bool(reach.facts.words & TESTS_EXISTENCE))
-        if files.volatile or loop_ends.has_unnamed_folder(files, self._planner.cells):
+        if files.volatile:
             return None
         first = self.extension.first
         return {
             "variables": changes.variables,
             "groups": changes.groups,
             "files": loop_ends.join_files(first, files.outputs) if first else files.outputs,
+            "claimed": files.claimed,
             "process": process.pieces,
             "imports": [name for name in dict.fromkeys(reach.facts.imports) if name in sys.modules],
             "sources": self._find_sources(changes.snapshots),
@@ -271,6 +272,7 @@ class CellAudit:
             "groups": groups,
             "identities": self.variables.describe_identities(snapshots, groups),
             "files": self._files.outputs,
+            "claimed": self._files.claimed,
             "tokens": process.tokens,
             "process": process.pieces,
             "setup": process.setup,

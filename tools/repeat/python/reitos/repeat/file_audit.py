@@ -81,6 +81,8 @@ class FileAudit:
         self.inputs: dict[str, str] = {}
         self.outputs: Json = {}
         self.sizes: dict[str, int | None] = {}  # of the outputs before the cell; None if absent
+        # New folders, and files that were created because they were absent. Next time, the name may differ.
+        self.claimed: list[str] = []
         self.volatile: str | None = None
         self._cache, self._host, self._libraries, self._unrelated = cache, host, libraries, unrelated
         self._started_ns = time.time_ns()
@@ -123,7 +125,7 @@ class FileAudit:
     def peek(self, found: list[Event], tests_existence: bool) -> FileAudit:
         """Returns a finished audit of the running cell's events so far."""
         so_far = copy.copy(self)
-        so_far.inputs, so_far.outputs, so_far.sizes = {}, {}, {}
+        so_far.inputs, so_far.outputs, so_far.sizes, so_far.claimed = {}, {}, {}, []
         so_far._accesses = {path: list(accesses) for path, accesses in self._accesses.items()}
         so_far.finish(found, tests_existence)
         return so_far
@@ -188,11 +190,14 @@ class FileAudit:
         if token == content and (reads or (kinds == [events.APPEND] and not first.pid)):
             return
         self.sizes[name] = first.signature[0] if first.mode else None
+        was_sought = events.STAT in early and not path.endswith(IMAGE_SUFFIXES)
+        if not first.mode and (token == DIRECTORY or was_sought or events.CREATED in kinds):
+            self.claimed.append(name)
         appends = not reads and events.WRITES.intersection(kinds) == {events.APPEND}
         entry = self._add_output(path, token, first.signature[0] if appends else 0)
         if appends:
             entry["appended_to"] = content if content != UNKNOWN else None
-        elif not first.mode and events.STAT in early and not path.endswith(IMAGE_SUFFIXES):
+        elif not first.mode and was_sought:
             entry["if_absent"] = True
             if token == DIRECTORY and kinds[0] == events.STAT:
                 entry["may_empty"] = True  # as in: if exists(folder): rmtree(folder)

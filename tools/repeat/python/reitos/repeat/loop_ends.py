@@ -7,18 +7,14 @@ record's fields for results, so the code that reuses a cell also checks and rest
 from __future__ import annotations
 
 import json
-import os
-import re
 from dataclasses import dataclass
 
 from reitos.audit.cache import DamagedObject, Json
-from reitos.audit.host import DIRECTORY, UNKNOWN
+from reitos.audit.host import UNKNOWN
 from reitos.repeat.counted_loops import CountedLoop
-from reitos.repeat.file_audit import FileAudit
 from reitos.repeat.output_files import MustRun
 from reitos.repeat.planner import Planner, Reuse
 from reitos.repeat.printed_counts import update_lines
-from reitos.repeat.report import find_previous
 
 
 @dataclass
@@ -36,28 +32,16 @@ class FirstPart:
         return self.reuse.record
 
 
-def _is_spelled_out(name: str, text: str) -> bool:
-    """Returns whether a path in the text has this part. A field such as `{epoch}` may stand for a number."""
-    pattern = re.escape(name)
-    if re.search(r"[^\W\d_]", name):  # bare numbers would match any field
-        pattern = re.sub(r"\d+", lambda number: rf"(?:{number[0]}|\{{[^{{}}]*\}})", pattern)
-    return re.search(rf"""["'/]{pattern}["'/]""", text) is not None
-
-
-def has_unnamed_folder(files: FileAudit, cells: list[Json]) -> bool:
-    """Returns whether the cell has made a folder whose name the notebook does not spell out.
-
-    A library may have named it after the time or the next free number. A clean run would then make another
-    folder, whereas more iterations would overwrite the files in this one.
-    """
-    text = "\n".join(cell["source"] for cell in cells)
-    made = (name for name, size in files.sizes.items() if size is None)
-    folders = (name for name in made if files.outputs[name]["token"] == DIRECTORY)
-    return not all(_is_spelled_out(os.path.basename(name), text) for name in folders)
-
-
 def _has_only_another_count(planner: Planner, record: Json, loop: CountedLoop) -> bool:
-    return all(key == f"var:{loop.variable}" for key, _ in planner.find_changes(record, planner.state, {}))
+    """Returns whether a clean run would pass through the recorded end of the loop, given a higher count.
+
+    That run would find what the recorded one has left behind. A library may then choose another name, or empty
+    its folder. So, unlike for reusing a whole cell, no leftover is excused.
+    """
+    if record["loop_end"].get("claimed") != []:  # an older record does not say
+        return False
+    changes = planner.find_changes({**record, "own_lookups": {}}, planner.state, {})
+    return all(key == f"var:{loop.variable}" for key, _ in changes)
 
 
 def _load(planner: Planner, whole: Json, loop: CountedLoop, count: int) -> FirstPart | None:
@@ -84,9 +68,7 @@ def find_first_part(planner: Planner, loop: CountedLoop, key: str, count: int) -
     index = len(planner.done)
     if planner.force or planner.needs_fresh_numbers(index):
         return None
-    codes = {planner.codes[index], find_previous(planner, index).get("code", planner.codes[index])}
-    records = [record for code in sorted(codes) for record in planner.cache.records(code)]
-    records = [record for record in records if record.get("loop_end", {}).get("key") == key]
+    records = [record for record in planner.find_loop_records(index) if record["loop_end"]["key"] == key]
     for record in sorted(records, key=lambda record: -record["loop_end"]["count"]):
         if record["loop_end"]["count"] < count and _has_only_another_count(planner, record, loop):
             if part := _load(planner, record, loop, count):

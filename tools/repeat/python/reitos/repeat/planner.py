@@ -8,6 +8,7 @@ import json
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import PurePath
 
 from reitos.audit.cache import FORMAT, Cache, DamagedObject, Json, digest
 from reitos.analysis.cell import analyze_cell
@@ -227,6 +228,32 @@ class Planner:
                 break
         return None
 
+    def find_previous(self, index: int) -> Json:
+        """The cell's entry in the last run: by code, or for an edited cell by ID or position."""
+        entries = self.last_run.get("cells", [])
+        found = [entry for entry in entries if entry["code"] == self.codes[index]]
+        found += [entry for entry in entries if entry["id"] and entry["id"] == self.cells[index]["id"]]
+        found += [entry for entry in entries[index : index + 1] if entry["code"] not in self.codes]
+        return found[0] if found else {}
+
+    def find_loop_records(self, index: int) -> list[Json]:
+        """Returns the executions of a cell, also from before its edit, that have saved the end of a loop."""
+        codes = {self.codes[index], self.find_previous(index).get("code", self.codes[index])}
+        return [record for code in sorted(codes) for record in self.cache.records(code) if "loop_end" in record]
+
+    def _find_loop_in_claimed(self, record: Json, first: int) -> str | None:
+        """Returns a reason if the loop of a cell from `first` on writes to a place that the record has chosen.
+
+        Only running the cell again shows whether it chooses a new folder, or empties the old one.
+        """
+        listed = [key.removeprefix("list:") for key in record.get("own_lookups", ()) if key.startswith("list:")]
+        places = {*record.get("claimed", ()), *listed}
+        for later in range(first, len(self.cells)) if places else ():
+            written = {PurePath(name) for loop in self.find_loop_records(later) for name in loop["files"]}
+            if shared := places & {str(each) for path in written for each in (path, *path.parents)}:
+                return f"prepares {min(shared)}, to which the loop of cell {later + 1} writes"
+        return None
+
     def find_dependent(self, index: int, reuse: Reuse, next_run: int) -> str | None:
         """Why a cell with unchanged inputs must run after all, given that cell `next_run` will."""
         if next_run == len(self.cells):
@@ -239,7 +266,7 @@ class Planner:
         for name in sorted(reuse.opaque):
             if (reader := self.find_reader(name, index, next_run)) is not None:
                 return f"cell {reader + 1} uses {name}, which cannot be restored"
-        return None
+        return self._find_loop_in_claimed(reuse.record, next_run)
 
     def match_next(self) -> list[Reuse]:
         """The next cells, up to the first one whose inputs changed."""

@@ -65,15 +65,6 @@ def join_reasons(reasons: list[str]) -> str:
     return ", ".join(unique[:REASONS_MAX]) + more
 
 
-def find_previous(planner: Planner, index: int) -> Json:
-    """The cell's entry in the last run: by code, or for an edited cell by ID or position."""
-    entries = planner.last_run.get("cells", [])
-    found = [entry for entry in entries if entry["code"] == planner.codes[index]]
-    found += [entry for entry in entries if entry["id"] and entry["id"] == planner.cells[index]["id"]]
-    found += [entry for entry in entries[index : index + 1] if entry["code"] not in planner.codes]
-    return found[0] if found else {}
-
-
 def explain(planner: Planner, record: Json, state: NotebookState, pending: dict[str, str]) -> tuple[str, str]:
     """The action and reason for a record whose inputs do not match."""
     if record["volatile"]:
@@ -136,7 +127,7 @@ def describe_run(
     planner: Planner, index: int, refusal: str | None, state: NotebookState, pending: dict[str, str]
 ) -> tuple[Json, Json | None]:
     """The row and the closest record of a cell that is not reused. `refusal` is the reason, if known."""
-    code, previous = planner.codes[index], find_previous(planner, index)
+    code, previous = planner.codes[index], planner.find_previous(index)
     record = planner.cache.read_record(previous["record"]) if previous.get("record") else None
     if not record or record["code"] != code:
         record = next(iter(planner.cache.records(code)), record)
@@ -179,7 +170,7 @@ def explain_next_run(planner: Planner) -> list[str]:
     """A line for the cell that is about to run, if it was expensive before."""
     index = len(planner.done)
     planner.causes[index] = find_volatile_causes(planner, index)
-    earlier = find_previous(planner, index) or next(iter(planner.cache.records(planner.codes[index])), {})
+    earlier = planner.find_previous(index) or next(iter(planner.cache.records(planner.codes[index])), {})
     if planner.force or earlier.get("seconds", 0) < EXPENSIVE_S:
         return []
     match = planner.match(index, planner.state.copy(), {})
