@@ -227,6 +227,17 @@ def test_a_script_that_has_passed_is_not_rehearsed_again(passed):
     assert (passed.data / "run/scripts.log").read_text().count("rehearsal of version") == 1
 
 
+def test_the_list_of_runs_says_that_it_was_an_earlier_run_that_passed(passed):
+    (passed.work / "stop").unlink()
+    process = passed.start("run", "--resume", "train.py", "--", "other")
+    try:
+        wait_until(lambda: "checked in earlier run" in passed("runs").out, "the verdict", scaled(60))
+        assert "arguments and data may have differed" in verdicts(passed.data)[0]["where"]
+    finally:
+        (passed.work / "stop").touch()
+        process.communicate(timeout=scaled(120))
+
+
 @pytest.mark.parametrize("change", ["script", "module", "package", "class", "damage"])
 def test_a_script_is_rehearsed_again_after_a_change(passed, change):
     if change in ("script", "module"):
@@ -364,3 +375,37 @@ while goes_on:
     dist.broadcast(goes_on.fill_(things.goes_on()), 0)
 dist.destroy_process_group()""", (*command, "train.py"), count=2)
     assert [each["state"] for each in found] == ["checked"] * 2, found
+
+
+@pytest.mark.extended
+def test_a_rank_relies_only_on_its_own_pass_of_an_earlier_run(cli):
+    def list_checked():
+        return [each for each in verdicts(cli.data) if each["state"] == "checked"]
+
+    def count_skips():
+        (cli.work / "stop").unlink(missing_ok=True)
+        for file in cli.data.glob("protection/" + "?" * 16):  # the verdicts of the earlier job's ranks
+            file.unlink()
+        process = cli.start("run", "--resume", "--", ML_PYTHON, "-m", "torch.distributed.run", "--standalone",
+                            "--nproc-per-node=2", "train.py")
+        try:
+            wait_until(lambda: len(list_checked()) == 2, "both verdicts", scaled(900))
+            skips = sum("earlier run" in each["where"] for each in list_checked())
+        finally:
+            (cli.work / "stop").touch()
+            errors = process.communicate(timeout=scaled(120))[1]
+        assert process.returncode == 0, errors
+        return skips
+
+    (cli.work / "train.py").write_text("""import things, torch, torch.distributed as dist
+dist.init_process_group("gloo")
+goes_on = torch.ones(1)
+while goes_on:
+    dist.broadcast(goes_on.fill_(things.goes_on()), 0)
+dist.destroy_process_group()""")
+    assert count_skips() == 0
+    [file] = cli.data.glob("protection/passed-*")
+    record = json.loads(file.read_text())
+    record["passes"].popitem()
+    file.write_text(json.dumps(record))
+    assert count_skips() == 1

@@ -374,6 +374,7 @@ class RankProcess:
         self._cell, cell.ranks = cell, self
         cell.execution.describe_generation = self.describe
         cell.execution.work.is_counted = self._job.rank == 0
+        cell.protection.rehearsals.rank = self._job.rank
         cell.schedule.is_round_open = lambda: self._is_open
         lightning_signals.claim_sigterm = self._claim_sigterm
         if self._meeting and cell.rebuilding.is_setting_up:

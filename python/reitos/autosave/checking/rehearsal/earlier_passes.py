@@ -1,8 +1,9 @@
 """Remembers the rehearsals that a script has passed, so that its next runs need not repeat them.
 
-A pass counts for the same script, own modules, packages, Python and release of REITOS, and for a savepoint with
-the same classes of objects. A process that continues deletes the script's file before it loads anything, and
-writes it again only once it relies on a pass. So a savepoint that fails to load has the next run rehearsed.
+A pass counts for the same script, own modules, packages, Python, release of REITOS and rank, and for a
+savepoint with the same classes of objects. A process that continues deletes the script's file before it loads
+anything, and writes it again only once it relies on a pass. So a savepoint that fails to load has the next run
+rehearsed.
 
 A file that cannot be read or written only costs another rehearsal (docs/internals/rehearsal.md).
 """
@@ -33,10 +34,10 @@ def _digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:32]
 
 
-def make_key(kinds: set[str], unsaved: list[str], local_classes: dict[str, str]) -> str:
+def make_key(kinds: set[str], unsaved: list[str], local_classes: dict[str, str], rank: int | None) -> str:
     """Returns the key of a savepoint with this content, in this process. For the main thread."""
     versions = reitos.__version__, sys.version, sys.prefix, packages.capture_imported()
-    return _digest([versions, modules.sums(), sorted(kinds), sorted(unsaved), local_classes])
+    return _digest([versions, modules.sums(), sorted(kinds), sorted(unsaved), local_classes, rank])
 
 
 class EarlierPasses:

@@ -96,6 +96,7 @@ class Rehearsals:
         self._is_requested = False
         self._is_closed = False
         self._earlier = EarlierPasses(cell.files.data, cell.source)  # only a script's are recorded
+        self.rank: int | None = None  # in a job, whose other ranks record their passes in the same file
         self._key = ""  # of the last rehearsal of a script
         self._found: Pass | None = None  # that stands in for it, until the next poll
         if cell.host.is_script and cell.execution.continued_from:
@@ -215,7 +216,7 @@ class Rehearsals:
         assert self._kinds is not None
         if self._cell.host.is_script:
             with self._cell.files.unobserved():
-                self._key = make_key(self._seen, self._unsaved, self._local_classes)
+                self._key = make_key(self._seen, self._unsaved, self._local_classes, self.rank)
                 self._found = self._earlier.find(self._key)
         try:
             if not self._found:
