@@ -625,8 +625,9 @@ class Run:
         keeper = self._keeper
         if keeper.execution is None or keeper.continue_error:  # the script has not run
             return
-        own_files = keeper.file_activity.own_files
-        left_open = {fd: path for fd, path in events.writable_descriptors() if path not in own_files}
+        own_files, status_folder = keeper.file_activity.own_files, f"{keeper.files.data}/run-status/"
+        left_open = {fd: path for fd, path in events.writable_descriptors()
+                     if path not in own_files and not path.startswith(status_folder)}
         if not keeper.is_forked:
             events.flush(set(left_open.values()))
         is_finished = self._has_succeeded and not self.is_ending_early()
