@@ -277,8 +277,15 @@ def test_set_up_that_fails_outside_the_sandbox_leaves_the_saved_files(project):
     assert (project.work / "history").read_text() == "size 3:" + " 3333333" * 4
 
 
-@pytest.mark.extended
-def test_kill_during_the_real_set_up_leaves_no_partial_cache(project):
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_kill_during_the_real_set_up_leaves_no_partial_cache(project, is_reversed):
+    """A file system lists the killed attempt's folders in any order."""
+    hook = project.cli.home / "hook"
+    hook.mkdir()
+    (hook / "sitecustomize.py").write_text(
+        "import glob\nplain = glob.glob\n"
+        f"glob.glob = lambda *args, **named: sorted(plain(*args, **named), reverse={is_reversed})")
+    project.cli.env["PYTHONPATH"] += f":{hook}"
     project.start(CLASSES + CACHES)
     project.edit("SIZE = 3", "SIZE = 2")
     project.edit("# more", "while os.path.exists('copy2'): time.sleep(1)")

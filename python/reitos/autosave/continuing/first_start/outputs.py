@@ -81,7 +81,9 @@ class FirstStart:
         """Clears up for killed set-ups. All ranks call it, before they check the outputs."""
         try:
             last_run_ns = max((evidence.read_log(self.log, None) or Changes()).runs, default=0)
-            for stale in glob.glob(os.path.join(glob.escape(self.make_parent()), "*")):
+            folders = glob.glob(os.path.join(glob.escape(self.make_parent()), "*"))
+            # The backups come last, because a file that the set-up has replaced is among those it has created.
+            for stale in sorted(folders, key=lambda folder: folder.endswith(BACKUPS)):
                 started_ns = int(os.path.basename(stale).partition("-")[0])
                 if started_ns > last_run_ns:  # else the run has gone on since, with those files
                     fresh_names.set_aside(self._created_results(stale))
