@@ -148,7 +148,7 @@ def test_a_later_loop_that_cannot_be_saved_keeps_the_savepoint():
     later = ("import socket\npeer = socket.socketpair()\n"
              "for step in range(3, 6):\n    peer[0].send(b'a')\n    deferral_cues.step(step)\n")
     with closing(Cli()) as cli:
-        cli.env.update(SETTINGS, PYTHONPATH=install_cues(cli.home, cli.work))
+        cli.env.update(SETTINGS, PYTHONPATH=install_cues(cli.home, cli.work), REITOS_CONTINUE="restore")
         (cli.work / "train.py").write_text(PROGRAM.replace("STEPS", "3") + later)
         write_plan(cli.work, {0: ["save"], 1: ["save"], 3: ["is_deferred", "save"], 4: ["kill_program"]})
         cli("run", "train.py", "--resume", rc=-signal.SIGKILL)
