@@ -235,7 +235,8 @@ def _():
         return b"loss" in file.read()
 
 
-@use("wandb", "adapters.wandb:note_metric", "adapters.wandb:flush_often", environment="libraries")
+@use("wandb", "adapters.wandb:note_metric", "adapters.wandb:note_row", "adapters.wandb:flush_often",
+     environment="libraries")
 def _():
     import wandb
     with wandb.init(mode="offline") as run:

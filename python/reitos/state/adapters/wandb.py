@@ -14,6 +14,7 @@ import os
 import sys
 import threading
 import weakref
+from collections.abc import Sequence
 from typing import Any
 
 from reitos.adapters import Adapter
@@ -32,8 +33,11 @@ adapter.needs("wandb.sdk.wandb_run", "Run._metric_callback", "Run._config_callba
 adapter.needs("wandb.sdk.wandb_config", "Config._set_callback", "Config._set_artifact_callback",
               "Config._set_settings")
 adapter.needs("wandb.sdk.wandb_login", "_login")
+adapter.needs("wandb.sdk.interface.interface_shared", "InterfaceShared._publish_partial_history")
 LOGIN = adapter.patch("wandb.sdk.wandb_login._login", "Learns the key that login() is given.")
 METRICS = adapter.patch("wandb.Run._metric_callback", "Records define_metric(), which only the helper knows.")
+ROWS = adapter.patch("wandb.sdk.interface.interface_shared.InterfaceShared._publish_partial_history",
+                     "Records the row that log() has not committed yet, which only the helper knows.")
 FLUSHES = adapter.patch("wandb.sdk.wandb_init._WandbInit.set_sync_dir_suffix",
                         "Has a run's file flushed five times a second, so that a crash loses no logged step.")
 ATTACH = adapter.patch("wandb._attach", "After a restore, resumes the run on its first use.")
@@ -56,6 +60,8 @@ CLOSE_TIMEOUT_S = 60
 
 _closing: dict[str, threading.Thread] = {}  # by a run's ID, while the helper finishes it
 _metrics: weakref.WeakKeyDictionary[Any, list[bytes]] = weakref.WeakKeyDictionary()  # by a run's Config
+# By a run's connection: the step of the row that is not committed yet, and its items by their keys.
+_open_rows: weakref.WeakKeyDictionary[Any, tuple[int, dict[str, Any]]] = weakref.WeakKeyDictionary()
 
 FIELD_RULES = {
     "Run": FieldRule(is_opaque=True, only=("config",), kind="wandb.Run"),  # a disabled run has another class
@@ -67,8 +73,8 @@ GLOBAL_SETTINGS = ("config",)
 class Closed:
     """Stands in for the connection of a restored run until it is reopened."""
 
-    def __init__(self, run: Any, summary: dict[str, Any]) -> None:
-        self.run, self.summary, self.pid = run, summary, os.getpid()
+    def __init__(self, run: Any, summary: dict[str, Any], open_row: Sequence[bytes]) -> None:
+        self.run, self.summary, self.open_row, self.pid = run, summary, open_row, os.getpid()
 
     def read_summary(self) -> dict[str, Any]:
         return self.summary
@@ -100,6 +106,37 @@ def note_metric(_: None, run: Any, record: Any) -> None:
     _metrics.setdefault(run._config, []).append(record.SerializeToString())
 
 
+def note_row(_: None, interface: Any, request: Any) -> None:
+    """Keeps what log() has sent for the current step, for as long as the helper does.
+
+    With `step=` or `commit=False`, the helper writes a row only when a later step is logged.
+    """
+    is_committed = request.action.flush if request.HasField("action") else not request.HasField("step")
+    if is_committed:
+        return  # the run's step advances, which outdates the open row
+    run = next((run for run in versions.active_runs() if versions.interface_of(run) is interface), None)
+    if run is None:
+        return  # it belongs to another process
+    current = getattr(run, versions.step_attribute(run))
+    step = request.step.num if request.HasField("step") else current
+    if step < current:
+        return  # the helper ignores it
+    if interface not in _open_rows or _open_rows[interface][0] != step:
+        _open_rows[interface] = step, {}
+    _open_rows[interface][1].update((item.key, item) for item in request.item)
+
+
+def open_row_of(run: Any, step: int) -> Sequence[bytes]:
+    """Returns the serialized items that were logged for `step`, and are not committed yet."""
+    interface = versions.interface_of(run)
+    if type(interface) is Closed:
+        return interface.open_row
+    if run._is_finished or interface not in _open_rows:
+        return []
+    row_step, items = _open_rows[interface]
+    return [item.SerializeToString() for item in items.values()] if row_step == step else []
+
+
 def flush_often(init: Any, settings: Any) -> None:
     if getattr(settings, versions.FLUSH_INTERVAL) > FLUSH_INTERVAL_S:
         setattr(settings, versions.FLUSH_INTERVAL, FLUSH_INTERVAL_S)
@@ -117,6 +154,12 @@ def watch_login(module: Any) -> None:
 @adapter.on_import(RUN)
 def record_metrics(module: Any) -> None:
     METRICS.observe(module.Run, "_metric_callback", after=note_metric)
+
+
+@adapter.on_import("wandb.sdk.interface.interface_shared")
+def record_rows(module: Any) -> None:
+    """Observes the requests of log()."""
+    ROWS.observe(module.InterfaceShared, "_publish_partial_history", after=note_row)
 
 
 @adapter.on_import("wandb.sdk.wandb_init")
@@ -141,7 +184,7 @@ def reduce_run(run: Any) -> tuple[Any, ...]:
     summary = {name: v for name, v in sorted(summary.items()) if not name.startswith("_")}
     step = getattr(run, versions.step_attribute(run))
     args = settings_of(run), run._config, summary, step, _metrics.get(run._config, [])[:], run._is_finished
-    return restore_run, args, run._torch_history, None, None, set_watched
+    return restore_run, (*args, open_row_of(run, step)), run._torch_history, None, None, set_watched
 
 
 @adapter.attributes("wandb.sdk.wandb_config.Config")
@@ -181,7 +224,7 @@ def bind_summary(run: Any, read: Any, update: Any) -> None:
 
 
 def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], step: int, metrics: list[bytes],
-                is_finished: bool, *, has_lost_buffer: bool = True) -> Any:
+                is_finished: bool, open_row: Sequence[bytes] = (), *, has_lost_buffer: bool = True) -> Any:
     wandb = importlib.import_module("wandb")
     # A trial cannot start the helper, and the kernel that it is for closes its runs without a loss.
     is_discarded = native_files.is_trial or native_files.is_copy
@@ -190,7 +233,7 @@ def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], 
     run = next((run for run in active if run._settings.run_id == settings["run_id"]), None)
     if run is not None and type(versions.interface_of(run)) is not Closed:
         bind(run, config, metrics)
-        advance(run, step)
+        advance(run, step, open_row)
         return run
     if run is None:
         run = sys.modules[RUN].Run(settings=wandb.Settings(**settings))
@@ -198,7 +241,7 @@ def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], 
     run._is_finished = is_finished
     bind(run, config, metrics)
     if not is_finished:
-        closed = Closed(run, summary)
+        closed = Closed(run, summary, open_row)
         versions.set_interface(run, closed)
         bind_summary(run, closed.read_summary, closed.update_summary)
         run._attach_pid = None
@@ -250,16 +293,21 @@ def reopen(run: Any) -> None:
     for metric in _metrics[config]:
         versions.interface_of(run)._publish_metric(record.FromString(metric))
     summary.update(closed.summary)
-    advance(run, step)
+    advance(run, step, closed.open_row)
 
 
-def advance(run: Any, step: int) -> None:
+def advance(run: Any, step: int, open_row: Sequence[bytes]) -> None:
     """An offline run starts at step 0 again. A server may be ahead, and cannot go back."""
     current = run.step
     setattr(run, versions.step_attribute(run), max(step, current))
     if step > current:
         versions.interface_of(run).publish_partial_history(run=run, data={}, user_step=step, step=step,
                                                            flush=False)
+    if open_row and step >= current:
+        protocol = importlib.import_module("wandb.proto.wandb_internal_pb2")
+        request = protocol.PartialHistoryRequest(item=map(protocol.HistoryItem.FromString, open_row))
+        request.step.num, request.action.flush = step, False
+        versions.interface_of(run)._publish_partial_history(request)
 
 
 # ---- migrating ----
@@ -280,7 +328,7 @@ def close(run: Any) -> None:
     finally:
         vars(wandb).update(module)
         active[:] = others
-        closed = restore_run(*saved, has_lost_buffer=False)
+        closed = restore_run(*saved[:-1], has_lost_buffer=False)  # finish() has committed the open row
         vars(run).clear()
         vars(run).update(vars(closed), summary=summary, _torch_history=history)
         closed.__dict__ = vars(run)

@@ -142,6 +142,19 @@ for step in range(6):
 wandb.finish()""",
         after=["print(final('inside'))"]),
     Scenario(
+        "wandb-open-row", "wandb", "A loop that logs with `step=` or `commit=False`", env=ENV, oldest=BUFFERS,
+        before=[READER],
+        training="""wandb.init(id="open")
+for step in range(6):
+    kill_if(step == 3)
+    wandb.log({"loss": step}, step=2 * step)
+    wandb.log({"rate": step}, commit=False)
+    wandb.log({"ignored": step}, step=max(0, 2 * step - 1))
+    if step: written("open", 2 * step - 2)
+    save_if(step == 2)
+wandb.finish()""",
+        after=["print(final('open'))"]),
+    Scenario(
         "wandb-accelerate", "wandb", "A loop under Accelerate, with a watched model", env=ENV,
         before=[READER, MODEL + """from accelerate import Accelerator
 accelerator = Accelerator(log_with="wandb")
