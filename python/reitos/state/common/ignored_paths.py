@@ -8,7 +8,7 @@ import tempfile
 
 # Never output: devices, and caches that other processes share and that are valid whenever they were written.
 NOT_OUTPUT = re.compile(r"^/(proc|sys|dev(?!/shm/))/|/(site|dist)-packages/"
-                        r"|/(torchinductor_|pymp-|ipykernel_\d|reitos-(tune|sticky)-)"
+                        r"|/(torchinductor_|pymp-|outdated_cache_|ipykernel_\d|reitos-(tune|sticky)-)"
                         r"|/(__pycache__|\.cache|\.ipython|\.triton|\.nv)(/|$)|\.lock$"
                         r"|\.resume\.d(/|$)")  # the last: a job's records (script/common/job.py)
 DATA_CACHE_VARIABLES = "XDG_CACHE_HOME", "HF_HOME", "HF_HUB_CACHE", "HF_DATASETS_CACHE", "TORCH_HOME"

@@ -107,6 +107,9 @@ def method(save: Handlers, m: Any) -> How:
 
 def builtin(save: Handlers, f: Any) -> How:
     owner = f.__self__
+    if owner is sys and f.__name__ == "exit":
+        # In `sys.exit(main())`, it is on the stack when wandb.init() replaces it with a wrapper.
+        return AS_GLOBAL, "sys", "exit"
     if owner is None or isinstance(owner, types.ModuleType):
         module = f.__module__ or (owner and owner.__name__)
         return named_in(save, f, module)
