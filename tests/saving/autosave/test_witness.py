@@ -347,3 +347,14 @@ def test_forgetting_a_variable_erases_its_samples(server):
     notebook.run("%reitos forget hoard --force")
     assert not has_samples()
     notebook.close()
+
+
+def test_loop_that_only_waits_is_not_compared(cli):
+    """The first attempt waits in step 3, and the second only in step 5."""
+    setup = ("polls = [0]\ndef is_ready():\n    save_if(step == 3)\n    polls[0] += 1\n"
+             "    return step != (5 if is_continued() else 3) or polls[0] % 20 == 0\n")
+    waiting = "while not is_ready():\n    assert step < 99\n    time.sleep(0.001)"
+    (cli.work / "train.py").write_text(program(waiting, setup=setup, cues="kill_if(step == 9)\n"))
+    cli(*RUN, rc=-signal.SIGKILL)
+    notices = cli(*RUN).err
+    assert "Not verified" in notices and "Differs" not in notices

@@ -115,7 +115,7 @@ def compare_killed(scenario, env, expected):
     assert any(expected), "the cells after the kill print nothing"
     printed, notices, alarms = run_killed(scenario, env)
     assert printed == expected, (printed, expected, notices, alarms)
-    assert not alarms
+    assert not alarms, alarms
     return notices
 
 

@@ -87,6 +87,24 @@ def is_adapted(level: Level) -> bool:
     return str(level.frame.f_globals.get("__name__")).partition(".")[0] == "reitos"
 
 
+def _is_sleep(statement: ast.stmt) -> bool:
+    return isinstance(statement, ast.Expr) and _words_of(statement.value) == "sleep"
+
+
+def _only_ends_loop(statement: ast.stmt) -> bool:
+    if isinstance(statement, ast.If):
+        return all(map(_only_ends_loop, statement.body + statement.orelse))
+    return isinstance(statement, (ast.Assert, ast.Break, ast.Raise, ast.Return))
+
+
+def is_polling(levels: list[Level]) -> bool:
+    """Returns whether the loop only sleeps until a condition holds. Its passes then depend on the time."""
+    loop = own_loop(levels)
+    if not isinstance(loop, ast.While) or not any(map(_is_sleep, loop.body)):
+        return False
+    return all(_is_sleep(statement) or _only_ends_loop(statement) for statement in loop.body)
+
+
 def has_countable_passes(levels: list[Level]) -> bool:
     """Returns False for a loop on one line, whose first pass after a restore some Pythons do not report."""
     loop = own_loop(levels)

@@ -61,6 +61,7 @@ class Witnessing:
 
     def after_savepoint(self, levels: list[Level]) -> None:
         """Starts the witness of the savepoint at this boundary."""
+        from reitos.autosave.checking.witness import places
         from reitos.autosave.checking.witness.recorder import Recorder
         cell = self._cell
         folder = cell.execution.unsaved.log
@@ -68,6 +69,8 @@ class Witnessing:
             return
         if cell.interruption.is_waiting:
             self._mark_final()
+            return
+        if places.is_polling(levels):
             return
         self._recorder = Recorder(cell, folder, self.store if cell.files.is_mirrored else None)
         self._recorder.start(levels)
