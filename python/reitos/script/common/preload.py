@@ -1,9 +1,9 @@
 """Decides when a script's process imports which of our modules. All of these functions are for the main thread.
 
-A new run starts with what observes the program, publishes its status and answers signals. The modules that
-encode and check a savepoint follow at the first one, and those that continue a savepoint just before it is
-loaded. The later modules need nothing of Python's own that the start has not imported, because a module beside
-the script could hide it by then.
+A new run starts with the modules that build the engine, observe the program, publish its status and answer
+signals. Those that encode and check a savepoint follow at the first one, and those that continue a savepoint
+just before it is loaded. The later modules need nothing of Python's own that the start has not imported,
+because a module beside the script could hide it by then.
 
 Our modules are tens of thousands of objects, which each full collection would visit, and Python collects
 several times as it exits. They therefore stay frozen (gc.freeze) until the run takes or loads a savepoint,

@@ -248,7 +248,9 @@ class Planner:
         """
         listed = [key.removeprefix("list:") for key in record.get("own_lookups", ()) if key.startswith("list:")]
         places = {*record.get("claimed", ()), *listed}
-        for later in range(first, len(self.cells)) if places else ():
+        if not places:
+            return None
+        for later in range(first, len(self.cells)):
             written = {PurePath(name) for loop in self.find_loop_records(later) for name in loop["files"]}
             if shared := places & {str(each) for path in written for each in (path, *path.parents)}:
                 return f"prepares {min(shared)}, to which the loop of cell {later + 1} writes"
