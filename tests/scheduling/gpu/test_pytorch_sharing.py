@@ -82,6 +82,7 @@ def test_crash_restores_to_the_gpu_after_waiting(lab):
     await_notice(a, "position 1")
     a.server.api("POST", f"api/kernels/{a.kid}/interrupt")
     assert a.collect(cell).reply["ename"] == "KeyboardInterrupt" and a.text("print(ran)") == "False"
+    assert a.kid not in lab.tenants()  # it did not first wait until the other cell was preempted
     cell = a.c.execute_async(CHECK)
     await_notice(a, "position 1")
     finish()

@@ -114,7 +114,7 @@ def _without_device(host: UntypedStorage, device: str, cause: str) -> UntypedSto
 def _allocate(size: int, device: str) -> UntypedStorage:
     queueing = contextlib.nullcontext() if _may_queue else gate.without_queueing()
     try:
-        with gate.copying_state(), queueing:
+        with queueing:
             return sys.modules["torch"].UntypedStorage(size, device=device)
     except RuntimeError as error:
         if "out of memory" in str(error):  # a context that does not fit is no OutOfMemoryError
@@ -134,7 +134,8 @@ def place(host: UntypedStorage, device: str) -> UntypedStorage:
     if _full_devices and device in _full_devices:
         return _displace(host, device, is_full=True)
     try:
-        storage = _allocate(host.nbytes(), device)
+        with gate.copying_state():
+            storage = _allocate(host.nbytes(), device)
     except MemoryError:
         if _full_devices is None:
             raise
@@ -308,11 +309,11 @@ def move_home(namespace: dict[str, object]) -> None:
         wrappers = [(tensor, _homes[_key_of(tensor)].device) for tensor in found if _is_wrapper(tensor)]
         targets = {}
         try:
-            for key, host in hosts.items():
+            for key, host in hosts.items():  # not in gate.copying_state(), whose waits ignore interrupts
                 targets[key] = _allocate(host.nbytes(), _homes[key].device)
             sparse = [(tensor, tensor.detach().to(_homes[_key_of(tensor)].device))
                       for tensor in found if not _is_strided(tensor)]
-        except (MemoryError, RuntimeError):  # the latter if the lease is denied
+        except (MemoryError, RuntimeError):  # the latter if the lease is denied, or its wait interrupted
             targets.clear()
             torch.cuda.empty_cache()
             return
