@@ -13,6 +13,7 @@ The hook runs in whichever thread compiles. It takes no lock, so the count of by
 from __future__ import annotations
 
 import ast
+import codecs
 import collections
 import types
 import weakref
@@ -146,7 +147,8 @@ def _on_event(caller: types.FrameType, subject: object, file: object = None) -> 
         elif isinstance(subject, ast.AST):
             _recent.append((None, RecentTree(subject)))
         elif type(subject) is bytes and len(subject) <= TEXT_MAX:
-            _recent.append((str(file), subject.decode("utf-8-sig", "replace")))
+            # The codec "utf-8-sig" would be imported here, in the middle of the program's own import.
+            _recent.append((str(file), subject.removeprefix(codecs.BOM_UTF8).decode(errors="replace")))
 
 
 def _on_execution(code: types.CodeType, caller: types.FrameType) -> None:
