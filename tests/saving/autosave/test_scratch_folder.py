@@ -6,7 +6,7 @@ import subprocess
 from lib_state import BUILD, PYTHON
 
 PROGRAM = """
-import os, pickle, signal
+import ctypes, os, pickle, signal
 from reitos.scratch import session, supervisor
 
 def run_job(job, folder, start_kernel):
@@ -20,7 +20,7 @@ if os.getuid() == 0:  # modes do not restrict root
     os.setuid(65534)
 os.mkdir("outside", 0o500)
 run_job(None, "scratch", None)  # what a killed supervisor has left
-file = os.memfd_create("request")
+file = ctypes.CDLL(None).memfd_create(b"request", 0)  # conda's Python may lack it in os
 request = supervisor.Request(os.getpid(), session.birth_of(os.getpid()), "__main__", pickle.dumps(None),
                              "scratch", [], None, {}, supervisor.Limits(60))
 os.pwrite(file, pickle.dumps(request), supervisor.RESULT_OFFSET)
