@@ -315,6 +315,8 @@ static void remember_used(struct gpu_jobs *g, const struct job_id *id)
         json_object_del(g->used, json_object_iter_key(json_object_iter(g->used)));
     json_object_set_new(g->used, node,
                         json_pack("{s:s,s:s}", "name", id->name, "scope", id->scope));
+    if (g->provider->ops->note_joined)
+        g->provider->ops->note_joined(g->provider, id);
 }
 
 /* A node that is up may be in use, and ends itself when it is idle. */

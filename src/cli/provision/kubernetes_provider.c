@@ -148,6 +148,14 @@ static int cancel(const struct provider *p, const struct job_id *job, struct err
     return 0;
 }
 
+/* check_nodes() misses a worker that joins and is lost between two of its calls. */
+static void note_joined(const struct provider *p, const struct job_id *job)
+{
+    struct worker *w = find_worker(p, job->name);
+    if (w)
+        w->has_joined = true;
+}
+
 /* Returns how many workers are up; 0 if the daemon does not answer. */
 static size_t check_nodes(const struct provider *p)
 {
@@ -219,6 +227,7 @@ const struct provider_ops kubernetes_provider = {
     .submit = submit,
     .poll = poll_worker,
     .cancel = cancel,
+    .note_joined = note_joined,
     .maintain = maintain,
     .stop = stop,
 };

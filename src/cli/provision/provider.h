@@ -47,6 +47,8 @@ struct provider_ops {
     int (*poll)(const struct provider *p, const struct job_id *job, struct job_status *ret,
                 struct err *e);
     int (*cancel)(const struct provider *p, const struct job_id *job, struct err *e);
+    /* Notes that the job's node has been up, so the job will not be cancelled; may be NULL. */
+    void (*note_joined)(const struct provider *p, const struct job_id *job);
     /* Called a few times per second; may be NULL. */
     void (*maintain)(const struct provider *p);
     /* Ends all jobs, after giving their kernels time to return. */
