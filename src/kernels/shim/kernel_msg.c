@@ -195,6 +195,10 @@ static int on_queue_admit(void *arg, struct jmsg *m)
 {
     struct kernel *k = arg;
     struct err e = {0};
+    /* The process has exited, and its last output is being read. The outbox would give the cell to
+     * the next process, although the queue fails it or sends it again. */
+    if (!k->pid)
+        return 0;
     int rc = kernel_admit(k, m, &e);
     if (rc > 0) /* the cell's first GPU request can overtake the message that it has started */
         gpu_tenant_forget_refusals(&k->gpu);

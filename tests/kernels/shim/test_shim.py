@@ -350,6 +350,19 @@ def test_crash_by_signal_restarts(shim, kernel, tmp_path):
     assert restarting[0].seq > kernel.of(running, "status")[-1].seq
 
 
+def test_cell_that_arrives_just_after_a_crash_either_fails_or_runs(shim, kernel, tmp_path):
+    """For a few milliseconds after it has logged the exit, the shim still reads its last output."""
+    pid = int(kernel.run("import os; print(os.getpid())")[1])
+    os.kill(pid, signal.SIGKILL)
+    deadline = time.monotonic() + DEADLINE
+    while "kernel process ended" not in (shim.data / "shim.log").read_text():  # wait_until() is too slow
+        assert time.monotonic() < deadline
+    late = kernel.execute(f"open({str(tmp_path / 'ran')!r}, 'w').close()")
+    status = kernel.reply(late).content["status"]
+    assert kernel.run("print(2)")[1] == "2\n"
+    assert (tmp_path / "ran").exists() == (status == "ok")
+
+
 @pytest.mark.extended
 def test_words_said_just_before_a_crash_are_kept(kernel):
     for i in range(3):
