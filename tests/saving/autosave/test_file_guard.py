@@ -71,7 +71,7 @@ for shard in range(3):
     save_if(shard == 1)
 
 def train():
-    with open(os.environ["REITOS_TEST_FILE"], "w") as file:
+    with open(*os.environ["REITOS_TEST_FILE"].split()) as file:
         file.write("newer")
     while not os.path.exists("cue-kill") and not autosave_cues.is_behind():
         yield time.sleep(0.02)
@@ -147,12 +147,12 @@ def test_script_starts_plainly_instead_of_displacing_its_checkpoint(machine):
     assert done.out == "own checkpoint: True\nset aside: False\n" and "wrote checkpoint" in done.err
 
 
-@pytest.mark.parametrize(("name", "interval", "output"), [
-    ("checkpoint", "20", "own checkpoint: True\n"), ("result", "3", ""),
-], ids=["state-file", "other-output"])
-def test_state_file_counts_as_soon_as_a_savepoint_is_late(machine, name, interval, output):
+@pytest.mark.parametrize(("opened", "interval", "output"), [
+    ("checkpoint w", "20", "own checkpoint: True\n"), ("result w", "3", ""), ("checkpoint a", "3", ""),
+], ids=["state-file", "other-output", "appended-log"])
+def test_state_file_counts_as_soon_as_a_savepoint_is_late(machine, opened, interval, output):
     (machine.work / "train.py").write_text(JUST_BEHIND)
-    machine.env["REITOS_TEST_FILE"] = name
+    machine.env["REITOS_TEST_FILE"] = opened
     machine(*RUN, rc=-signal.SIGKILL, env=machine.env | {"REITOS_STATE_AUTOSAVE": interval})
     assert machine(*RUN).out == output
 

@@ -2,7 +2,8 @@
 
 To look for a file is to open it for reading, to test whether it exists, or to list a folder above it. The first
 write after each savepoint adds the path to a list in that savepoint's undo log, where newer_work.py reads it.
-A file that is missed, as when a child process writes it, counts like any other output.
+Appending does not count. A file that is missed, as when a child process writes it, counts like any other
+output.
 """
 
 from __future__ import annotations

@@ -274,7 +274,9 @@ class Recorder:
     def _on_audited(self, event: str, use: Use, path: object, caller: types.FrameType) -> None:
         if self.followers and _is_followed(use, caller):
             self._notify(use, path)
-        if use in (Use.WRITE, Use.APPEND):
+        if use is Use.APPEND:  # no state file: a logger looks for its file to decide on the header
+            self._drop_output(path)
+        elif use is Use.WRITE:
             if event != "os.mkdir" and (event != "os.link" or _is_recorded(caller)):
                 self._note_write(path)
         elif use is not Use.START and _is_recorded(caller):
