@@ -191,7 +191,8 @@ def test_the_user_can_stop_the_cell_at_each_step(aside, step):
     pytest.param("import socket; other = socket.socket()", "stay-for-losses", id="unsaved", marks=extended),
     pytest.param(UNLOADABLE, "stay-for-variable", id="unloadable", marks=extended)])
 def test_a_cell_that_would_lose_something_stays(aside, setup, reason):
-    aside.train(setup, until="offers" if reason == "stay-for-losses" else reason, rehearses=setup == UNLOADABLE)
+    is_found_on_request = reason in ("stay-for-losses", "stay-for-alarm")
+    aside.train(setup, until="offers" if is_found_on_request else reason, rehearses=setup == UNLOADABLE)
     request = aside.ask()
     aside.wait_again_for(reason)
     aside.give_up(request)
