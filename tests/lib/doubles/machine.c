@@ -6,16 +6,23 @@
 #include <stdlib.h>
 #include <sys/file.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 static struct machine *machine;
 static char path[4096];
 static int pids_fd = -1; /* never closed, which would release the lock on it */
 
+/* These files stand for devices. REITOS would record what open() gets as the program's input. */
+static int open_device(const char *name, int flags)
+{
+    return (int)syscall(SYS_openat, AT_FDCWD, name, flags | O_CLOEXEC);
+}
+
 static void map_state(void)
 {
     const char *name = getenv("CUDA_DOUBLE_STATE");
-    int fd = name ? open(name, O_RDWR | O_CLOEXEC) : -1;
+    int fd = name ? open_device(name, O_RDWR) : -1;
     if (fd < 0)
         return;
     snprintf(path, sizeof path, "%s", name);
@@ -27,7 +34,7 @@ static void map_state(void)
     close(fd);
     char pids_path[sizeof path + 8];
     snprintf(pids_path, sizeof pids_path, "%s.pids", path);
-    pids_fd = open(pids_path, O_RDONLY | O_CLOEXEC);
+    pids_fd = open_device(pids_path, O_RDONLY);
 }
 
 /* Each process locks the byte of its slot, and Linux translates the PID of a lock's holder. */
@@ -58,7 +65,7 @@ static bool is_alive(const struct process *p)
 
 static int lock_machine(void)
 {
-    int fd = open(path, O_RDWR | O_CLOEXEC);
+    int fd = open_device(path, O_RDWR);
     if (fd < 0) {
         perror(path);
         abort();
