@@ -32,7 +32,7 @@ def lines_up_to(last):
 class AsideLab:
     """`request` is the first line of both users' cells. With `mib` 0, neither uses a GPU."""
 
-    def __init__(self, gpu_lab, folder, request="", mib=40, **options):
+    def __init__(self, gpu_lab, folder, request="", mib=40, env=None, **options):
         self.request = request
         self.mib = mib
         self.cues = folder / "cues"
@@ -41,7 +41,7 @@ class AsideLab:
         packages.mkdir()
         shutil.copy(Path(__file__).with_name("aside_cues.py"), packages)
         env = {"REITOS_TEST_CUES": str(self.cues),
-               "REITOS_STATE_AUTOSAVE": "0.5", "PYTHONPATH": f"{packages}:{folder}"}
+               "REITOS_STATE_AUTOSAVE": "0.5", "PYTHONPATH": f"{packages}:{folder}", **(env or {})}
         self.lab = gpu_lab(shared=True, knobs=NO_CHECKPOINTS, env=env, lend_preempt=1, lend_max_loss=100,
                            notify_after=0,
                            notify_command=f"touch {self.cues}/notified-$REITOS_CELL_EVENT", **options)

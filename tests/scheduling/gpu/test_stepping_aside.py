@@ -324,7 +324,7 @@ def test_a_batch_notebook_steps_aside(aside, tmp_path, options):
 @pytest.mark.parametrize("brokered", [False], ids=["local"])
 def test_a_model_that_fits_only_once_returns_to_its_gpu(gpu_lab, tmp_path):
     """The model exists before the cell and in its savepoint, and both load while the student has the GPU."""
-    aside = AsideLab(gpu_lab, tmp_path, torch=True)
+    aside = AsideLab(gpu_lab, tmp_path, torch=True, env={"REITOS_GPU_OFFLOAD": "off"})
     aside.train("cu.free(counter._address); counter = None", TENSOR_COUNTER)
     pid = aside.trainer.model()["pid"]
     request = aside.hold_at("queued")
