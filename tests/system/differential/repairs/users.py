@@ -78,7 +78,8 @@ class User:
         self._cue_link.symlink_to(json.dumps({"run": number, **asdict(cues)}))
         self.log.append("> start" if option is None else f"> continue {option}")
         output = self._send(option)
-        if self.must_rebuild and option is not None and output.way != REBUILD:
+        lacks_notice = cues.kill is not None and not output.way  # a killed kernel may not have sent it
+        if self.must_rebuild and option is not None and output.way != REBUILD and not lacks_notice:
             raise Failure(f"the run was not rebuilt: {output.error}")
         output.stdout = re.split(rf"in run (?!{number}\n)\d+\n", output.stdout)[-1]
         return output
