@@ -178,7 +178,7 @@ def test_pytorch_through_a_bucket(rent, bucket):
     done = machine(*RUN, timeout=scaled(300))
     assert done.out == output[output.index("epoch 2"):] and done.out.endswith("True\n"), done.err
     assert tree(machine.work) == files
-    assert len(done.err.splitlines()) == 3, done.err
+    assert len(other_lines(done.err.splitlines())) == 3, done.err
 
 
 @pytest.mark.extended
