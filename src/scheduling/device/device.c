@@ -200,8 +200,8 @@ static bool may_be_tenant(const struct devices *d, uint32_t pid)
 static void count_processes(const struct devices *d, const struct nvml_gpu *g, struct device *at)
 {
     bool measured = g->steady;
-    at->own = at->foreign = at->ignored = 0;
-    at->foreign_names[0] = '\0';
+    at->own = at->foreign = at->ignored = at->outside_programs = 0;
+    at->foreign_names[0] = at->outside_names[0] = '\0';
     at->outside = at->memory_used;
     at->lists_processes = g->nprocesses > 0;
     at->unmetered = false;
@@ -214,6 +214,8 @@ static void count_processes(const struct devices *d, const struct nvml_gpu *g, s
         } else if (at->ignored == ignored && may_be_tenant(d, p->pid)) {
             measured &= p->bytes <= at->outside;
             at->outside -= p->bytes;
+        } else if (at->ignored == ignored) {
+            foreign_add_covered_process(at, p->pid, d->ignore);
         }
     }
     if (!measured)
@@ -268,6 +270,8 @@ static void refresh(struct devices *d, bool all)
         at->lists_processes = before.lists_processes;
         at->unmetered = before.unmetered;
         memcpy(at->foreign_names, before.foreign_names, sizeof at->foreign_names);
+        at->outside_programs = before.outside_programs;
+        memcpy(at->outside_names, before.outside_names, sizeof at->outside_names);
         if (all && !at->lost)
             count_processes(d, g, at);
     }

@@ -25,6 +25,8 @@
 #define DEVICE_WAIT_MS 2000
 #define DEVICE_ID_MAX 96
 
+#define DEVICE_NAMES_MAX 128
+
 enum device_kind { DEVICE_GPU, DEVICE_SIM };
 
 struct device {
@@ -51,7 +53,9 @@ struct device {
     uint32_t celsius;     /* 0: not known */
     uint32_t ignored;     /* processes that match devices_conf.ignore; not counted as foreign */
     /* The first three foreign processes, in printable ASCII: "python3 (pid 12), a.out (pid 7)". */
-    char foreign_names[128];
+    char foreign_names[DEVICE_NAMES_MAX];
+    uint32_t outside_programs; /* the foreign ones, and those that only their user's lease covers */
+    char outside_names[DEVICE_NAMES_MAX];
 };
 
 /* Decides for each GPU which processes belong there. Called like devices_conf.is_own. */

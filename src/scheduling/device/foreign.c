@@ -49,19 +49,38 @@ static bool list_matches(const char *list, const char *name)
     return false;
 }
 
+static bool is_ignored(const char *name, const char *ignore)
+{
+    return list_matches(default_ignore, name) || list_matches(ignore, name);
+}
+
+static void add_name(char names[DEVICE_NAMES_MAX], uint32_t *count, const char *name, uint32_t pid)
+{
+    size_t used = strlen(names), left = DEVICE_NAMES_MAX - used;
+    assert(!used == !*count);
+    if (*count < NAMED_MAX)
+        snprintf(names + used, left, "%s%s (pid %u)", used ? ", " : "", name, pid);
+    else if (*count == NAMED_MAX)
+        snprintf(names + used, left, " and others");
+    (*count)++;
+}
+
 void foreign_add_process(struct device *device, uint32_t pid, const char *ignore)
 {
     char name[COMM_LENGTH + 1];
     read_process_name(pid, name);
-    if (list_matches(default_ignore, name) || list_matches(ignore, name)) {
+    if (is_ignored(name, ignore)) {
         device->ignored++;
         return;
     }
-    size_t used = strlen(device->foreign_names), left = sizeof device->foreign_names - used;
-    assert(!used == !device->foreign);
-    if (device->foreign < NAMED_MAX)
-        snprintf(device->foreign_names + used, left, "%s%s (pid %u)", used ? ", " : "", name, pid);
-    else if (device->foreign == NAMED_MAX)
-        snprintf(device->foreign_names + used, left, " and others");
-    device->foreign++;
+    add_name(device->foreign_names, &device->foreign, name, pid);
+    add_name(device->outside_names, &device->outside_programs, name, pid);
+}
+
+void foreign_add_covered_process(struct device *device, uint32_t pid, const char *ignore)
+{
+    char name[COMM_LENGTH + 1];
+    read_process_name(pid, name);
+    if (!is_ignored(name, ignore))
+        add_name(device->outside_names, &device->outside_programs, name, pid);
 }

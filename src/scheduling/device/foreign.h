@@ -4,8 +4,10 @@
 
 #include "device/device.h"
 
-/* Adds the process to `ignored`, or to `foreign` and `foreign_names`. `ignore` is as in
- * struct devices_conf. */
+/* Adds the process to `ignored`, or to `foreign`, `outside_programs` and their names. `ignore` is
+ * as in struct devices_conf. */
 void foreign_add_process(struct device *device, uint32_t pid, const char *ignore);
+/* Adds the process only to `outside_programs` and their names, unless it is ignored. */
+void foreign_add_covered_process(struct device *device, uint32_t pid, const char *ignore);
 
 #endif

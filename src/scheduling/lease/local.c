@@ -602,7 +602,7 @@ static uint64_t device_bytes(const struct lend *l, size_t index)
 
 static const char *outside_names(const struct lend *l, size_t index)
 {
-    return devices_at(local_backend(l)->devices, index)->foreign_names;
+    return devices_at(local_backend(l)->devices, index)->outside_names;
 }
 
 static uint64_t outside_bytes(const struct lend *l, size_t index)

@@ -33,14 +33,16 @@ def test_kernels_share_what_other_programs_leave(gpu_lab):
     assert a.text("print(cu.get(cu.put(b'more', 80)))") == "more"
 
 
-def notices_of_failures(notebook, mib):
+def notices_of_failures(lab, notebook, mib):
     """Returns the codes and the text that a cell shows when it twice fails to allocate `mib`."""
     flag = f"{notebook.d.home}/allocate"
-    cell = notebook.c.execute_async(f"print(flush=True)\nwhile not os.path.exists({flag!r}): time.sleep(0.01)\n"
+    cell = notebook.c.execute_async(f"cu.put(b'x'); print(flush=True)\n"
+                                    f"while not os.path.exists({flag!r}): time.sleep(0.01)\n"
                                     f"os.unlink({flag!r})\n"
                                     f"try: cu.put(b'x', {mib})\nfinally: cu.put(b'x', {mib})")
     while notebook.c.recv(DEADLINE)["header"]["msg_type"] != "stream":  # the shim has then seen the cell start
         pass
+    lab.json("devices")  # polls the GPU while the cell's lease covers all programs of its user
     open(flag, "w").close()
     result = notebook.collect(cell)
     assert "error 2" in result.reply["evalue"]
@@ -55,16 +57,16 @@ def test_failed_allocation_names_the_program_that_has_the_memory(gpu_lab):
     with cuda_clients(lab.cuda) as start:
         name = f"(pid {start(70).pid})"
         await_outsider(lab)
-        codes, text = notices_of_failures(a, 70)
+        codes, text = notices_of_failures(lab, a, 70)
         assert codes == ["gpu-memory-outside"] and name in text and "78 MiB" in text
-        assert notices_of_failures(a, 125)[0] == []  # that would not fit an empty GPU
+        assert notices_of_failures(lab, a, 125)[0] == []  # that would not fit an empty GPU
         job = lab.start("exec", "--", sys.executable, "-c", "import cu; cu.put(b'x', 70)")
         assert name in job.communicate(timeout=DEADLINE)[1]
 
 
 def test_failed_allocation_reports_the_memory_of_hidden_programs(gpu_lab):
-    a = gpu_lab(shared=True, knobs={"foreign_mib": {0: 70}}).notebook()
-    assert notices_of_failures(a, 70)[0] == ["gpu-memory-outside-unnamed"]
+    lab = gpu_lab(shared=True, knobs={"foreign_mib": {0: 70}})
+    assert notices_of_failures(lab, lab.notebook(), 70)[0] == ["gpu-memory-outside-unnamed"]
 
 
 def test_a_restore_says_that_it_waits_for_another_program(gpu_lab):
