@@ -116,7 +116,7 @@ def test_timeout_of_a_cell_that_ignores_interrupts(cli):
     cli.notebook("s.ipynb", code("print('a', flush=True)\nimport time\nwhile True:\n    try:\n"
                                  "        time.sleep(3600)\n    except KeyboardInterrupt:\n"
                                  "        pass"))
-    p = cli("run", "s.ipynb", "--timeout", "1", rc=1)
+    p = cli("run", "s.ipynb", "--timeout", "5", rc=1)  # the loop must have started by then
     assert "killed" in p.err
     assert text_of(cli.read("s.out.ipynb")["cells"][0]) == "a\n"
     wait_until(lambda: not cli.processes())

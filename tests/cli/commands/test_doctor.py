@@ -9,7 +9,7 @@ from cli import BUILD, Cli
 from cuda_double import ML_PYTHON
 from doctor_command import attach_gpus, doctor
 from older_isolation import simulate
-from waiting import scaled, wait_until
+from waiting import DEADLINE, scaled, wait_until
 
 SAVING = ("device", "training", "digest", "speed", "expandable", "async", "compile", "graph", "quantized",
           "assert", "ranks", "recurrent")
@@ -220,5 +220,5 @@ def test_killing_the_command_frees_the_gpu(cli):
     command = cli.start("doctor", "--check", "checkpoint", "--size", 1)
     wait_until(lambda: cuda.attempts("lock"), "the lock to hang")
     command.kill()
-    command.communicate()
+    command.communicate(timeout=DEADLINE)
     wait_until(lambda: not cli.processes() and not cuda.used(), "the test processes to exit")

@@ -10,7 +10,7 @@ from cli import Cli
 from cuda_double import ML_PYTHON, REPO
 from doctor_command import attach_gpus, doctor
 from variations import quick_and_extended
-from waiting import scaled, wait_until
+from waiting import DEADLINE, scaled, wait_until
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -175,5 +175,5 @@ def test_stopping_the_command_stops_its_kernel(cli, number):
     command = cli.start("doctor", "--check", "digest")
     wait_until(lambda: cuda.attempts("context"), "the kernel to hang")
     command.send_signal(number)
-    command.communicate()
+    command.communicate(timeout=DEADLINE)
     wait_until(lambda: not cli.processes(), "the test server to stop")
