@@ -61,6 +61,7 @@ def fit(rank, nets, learners, counter=None):
     with open(f"out/weights{rank}", "w") as file:
         print([net(torch.ones(4, 8)).tolist() for net in nets], file=file)
     dist.barrier()
+    dist.destroy_process_group()
 
 def learner(net, optimizer):
     def learn(x):
@@ -132,6 +133,7 @@ for fold in range(2):
         with open(f"out/weights{rank}", "a") as log:
             print(loss.item(), counter and counter.value, file=log)
         child_cues.step(rank, 5 * fold + step)
+dist.destroy_process_group()
 '''
 FAULTS = START + '''
 open(f"out/loss{rank}", "w").close()  # a plain start finds the log of the first attempt
