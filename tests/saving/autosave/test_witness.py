@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 import run_status
-from cli import Cli
+from cli import REPO, Cli
+from cuda_double import ML_PYTHON
 from long_cells import LongCellNotebook, install_cues, start_daemon
 
 RUN = "run", "train.py", "--resume"
@@ -171,6 +172,34 @@ def start():
 """
     source = program("if step == 5: start()\nprint(loaded)", setup=setup, step=PLAIN_STEP)
     assert kill_and_continue(cli, source)["state"] == "verified"
+
+
+# TensorFlow's thread is behind the training in the first attempt, and ahead of it in the second.
+KERAS_READ_AHEAD = SETUP + """\
+import keras
+keras.utils.set_random_seed(0)
+class Batches(keras.utils.PyDataset):
+    def __len__(self):
+        return 16
+    def __getitem__(self, index):
+        time.sleep(0 if is_continued() else 0.1)
+        return np.random.rand(4, 2), np.ones(4)
+class Cues(keras.callbacks.Callback):
+    def on_train_batch_begin(self, step, logs=None):
+        time.sleep(0.1 if is_continued() else 0)
+        save_if(step == 3)
+        kill_if(step == 12)
+model = keras.Sequential([keras.Input((2,)), keras.layers.Dense(1)])
+model.compile("sgd", "mse")
+model.fit(Batches(), callbacks=[Cues()], verbose=0)
+"""
+
+
+@pytest.mark.extended
+def test_generator_that_keras_draws_from_in_a_native_thread_does_not_count(cli):
+    [packages] = REPO.glob("build/venv-tensorflow/lib/*/site-packages")
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{packages}")
+    assert kill_and_continue(cli, KERAS_READ_AHEAD)["state"] == "verified"
 
 
 BLOCKED_THREAD = """\

@@ -106,6 +106,11 @@ class Pass:
                           "_ahead": collections.deque([*self._waiting, *self._ahead])}
 
 
+def has_passes() -> bool:
+    """Returns whether TensorFlow's thread may have read ahead, by a distance that depends on timing."""
+    return bool(_passes)
+
+
 @contextlib.contextmanager
 def holding_passes() -> Iterator[None]:
     """No source runs meanwhile, so its state and the random generators agree with the waiting batches."""

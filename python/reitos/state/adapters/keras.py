@@ -56,6 +56,7 @@ def follow_batches(module: Any) -> None:
     batches = importlib.import_module(BATCHES)
     EPOCHS.observe(module.TFEpochIterator, "__init__", after=lambda _, epochs, *a, **k: batches.follow(epochs))
     adapter.around_savepoints(batches.holding_passes)
+    adapter.native_threads(batches.has_passes)
     adapter.trimmed(f"{PY_DATASETS}.PyDatasetAdapter")(batches.with_new_workers)
     adapter.reducer(f"{BATCHES}.BatchIterator")(batches.BatchIterator.__reduce__)
 

@@ -41,6 +41,7 @@ service_methods = Table()
 plain = Table()  # a class's name may be "*"
 resources: set[tuple[str, str]] = set()
 _savepoint_contexts: list[Callable[[], contextlib.AbstractContextManager[None]]] = []
+_native_thread_tests: list[Callable[[], bool]] = []
 
 
 class BuiltIn(Adapter):
@@ -95,6 +96,15 @@ class BuiltIn(Adapter):
     def around_savepoints(self, context: Callable[[], contextlib.AbstractContextManager[None]]) -> None:
         """Each savepoint is taken in this context, which stops the library's threads from changing state."""
         _savepoint_contexts.append(context)
+
+    def native_threads(self, test: Callable[[], bool]) -> None:
+        """Registers a function that tells whether the library's native threads may call the program's code."""
+        _native_thread_tests.append(test)
+
+
+def has_native_threads() -> bool:
+    """Returns whether threads that the module `threading` does not list may be running the program's code."""
+    return any(test() for test in _native_thread_tests)
 
 
 @contextlib.contextmanager

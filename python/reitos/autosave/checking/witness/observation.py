@@ -11,6 +11,7 @@ from reitos.autosave.checking.witness.samples import Fingerprint
 from reitos.autosave.frames import loss
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.common.reflection import class_name
+from reitos.state.objects import built_in
 from reitos.state.pytorch import device_barrier
 
 # The threads of these packages change no value that a probe leads to.
@@ -47,4 +48,4 @@ def has_own_threads() -> bool:
         module = getattr(vars(thread).get("_target"), "__module__", None) or class_name(type(thread))[0]
         if not f"{module}.".startswith(SERVICE_PACKAGES):
             return True
-    return False
+    return built_in.has_native_threads()
