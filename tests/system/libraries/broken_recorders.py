@@ -140,7 +140,7 @@ def train_as_rank():
     is_broken = "reitos" in sys.modules
     if is_broken:
         from reitos.state.adapters import _torch_distributed as ranks
-        ranks.follow(0, fail)
+        ranks.follow(0, fail, fail)
     os.environ["GLOO_SOCKET_IFNAME"] = "lo"
     c10d.init_process_group("gloo", f"file://{os.getcwd()}/meeting", rank=0, world_size=1)
     layer = torch.nn.Linear(2, 1)
