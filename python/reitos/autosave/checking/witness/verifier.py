@@ -277,8 +277,7 @@ class Verifier:
                                if level.definition and not is_users(level.frame.f_globals.get("__name__"))]
         with saving_quietly():
             new = Step(old.series, old.passes, places.position_of(levels), 0,
-                       observation.read_values(levels, series.probes, old.values),
-                       observation.read_loss(levels, self._witness.loss_name)[1])
+                       observation.read_values(levels, series.probes, old.values), self._read_loss(old, levels))
         if None not in (new.position, old.position) and new.position != old.position:
             self._give_up_positions(series.route)  # a plan or a restored iterator has shifted them
         self._place = self._describe_place(levels)
@@ -288,6 +287,18 @@ class Verifier:
             self._publish(self._results.of_difference(difference, self._place,
                                                       self._comparison.is_decisive(difference)))
         self._watch_loss(new.loss, levels)
+
+    def _read_loss(self, old: Step, levels: list[Level]) -> float | None:
+        """Returns the loss of the step that repeats `old`, or None if the two cannot be compared.
+
+        A savepoint leaves out a library's local variable that is never read again, such as Trainer's last loss.
+        Until the next loss is computed, the search can therefore find another value, such as the logged mean.
+        """
+        loss = observation.read_loss(levels, self._witness.loss_name)[1]
+        is_from_before_savepoint = repr(old.loss) == repr(self._witness.series[0].loss)  # it may be NaN
+        if is_from_before_savepoint and loss != old.loss:
+            return None
+        return loss
 
     def _count_steps(self) -> int:
         """Returns the passes of the busiest loop. Nested ones pass their boundaries in the same step."""
