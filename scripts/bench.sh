@@ -24,7 +24,10 @@ for name in $names; do
     autosave | background_save | columns | gpu_class | gpu_jobs | gpu_reads | gpu_sharing | library_state | lora | notebooks | overnight | ranks | rebuild | reclaim | rehearsal | repeat | repeat_workloads | small_tensors | step_aside | witness) scripts/testenv.sh ml tests/envs/ml-requirements.txt ;;
     everyday) for env in ml launchers; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
     sticky) for env in ml dask sticky; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
-    worker_pods) for env in ml kubespawner; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done ;;
+    worker_pods)
+        scripts/setup.sh check heavy extended
+        for env in ml kubespawner; do scripts/testenv.sh $env tests/envs/$env-requirements.txt; done
+        ;;
     impact | repeat_dask) scripts/testenv.sh dask tests/envs/dask-requirements.txt ;;
     impact_ranking)
         [ -d build/impact-programs ] || $python -m pip install -q --disable-pip-version-check --no-deps \

@@ -87,6 +87,8 @@ def run_script(kube, worker, script):
     """In a pod like `worker`. A process of `kubectl exec` would lack the variables that load the doubles."""
     spec, name = worker["spec"], f"script-{worker['metadata']['uid']}"
     spec["containers"][0]["args"] = ["python3", "-c", script]
+    # The nodes recognize a worker by the arguments that were just replaced (tests/lib/kube/runc.sh).
+    spec["containers"][0]["env"].append({"name": "NVIDIA_VISIBLE_DEVICES", "value": "all"})
     spec["volumes"] = [{"name": each["name"], "emptyDir": {}} if "secret" in each else each
                        for each in spec["volumes"]]
     with kube.applied(manifest("Pod", name, spec=spec)):
