@@ -24,6 +24,9 @@ from cli import Cli  # noqa: E402
 from edit_pairs import PAIRS  # noqa: E402
 
 TIMEOUT_S = 120
+# IPython draws its banner's tip from `random` at each kernel_info request, and clients send different numbers
+# of them. With the tip on, two correct runs would start their first cell with different random numbers.
+STARTUP = "get_ipython().enable_tip = False; __import__('random').seed(0)"
 
 
 def make_notebook(sources):
@@ -177,7 +180,7 @@ def compare(pair):
     """Returns (cells run, wrong) by tool, or None if the pair does not run in this environment."""
     with contextlib.closing(Cli()) as cli:
         cli.env["REITOS_PYTHON"] = sys.executable
-        write_files(cli.home, {"ipython/profile_default/startup/seed.py": "__import__('random').seed(0)"})
+        write_files(cli.home, {"ipython/profile_default/startup/seed.py": STARTUP})
         write_files(cli.work, pair.files)
         first = execute(cli, pair.before)
         write_files(cli.work, pair.edits)
