@@ -16,8 +16,11 @@ RELAYING_TYPES = {"ProcessRaisedException", "ChildFailedError", "CalledProcessEr
 PASSING_TEXTS = re.compile(
     r"DataLoader worker \(pid.*(killed by signal|exited unexpectedly)|DataLoader timed out"
     r"|Pin memory thread exited"
-    r"|Connection (closed|reset) by peer|gloo/transport|Gloo connectFullMesh|\bNCCL (error|communicator)"
-    r"|\b(CUDA|HIP) (driver )?error|CUDA_ERROR_|cudaError|CUBLAS_STATUS_|CUDNN_STATUS_")
+    r"|Connection (closed|reset) by peer|gloo/transport|Gloo connectFullMesh|\bNCCL (error|communicator|operation)"
+    r"|\b(CUDA|HIP) (driver )?error|CUDA_ERROR_|cudaError|CUBLAS_STATUS_|CUDNN_STATUS_"
+    r"|Triton Error \[(CUDA|HIP)\]"
+    # JAX quotes the CUDA runtime's description of an error without its name.
+    r"|unspecified launch failure|illegal (memory access|instruction)|uncorrectable (ECC|NVLink) error")
 LASTING_TEXTS = re.compile(
     r"out.of.memory|ALLOC_FAILED|NOT_SUPPORTED|device-side assert|invalid (device ordinal|usage)"
     r"|no kernel image", re.IGNORECASE)
@@ -31,9 +34,16 @@ def _has_lost_worker(error: BaseException) -> bool:
     return "torch.utils.data.dataloader" in modules and str(modules[-1]).startswith("multiprocessing.")
 
 
+def describe(error: BaseException) -> str:
+    """Returns the type and the message that end a traceback, without the notes that libraries add."""
+    summary = traceback.TracebackException(type(error), error, None, compact=True)
+    vars(summary)["__notes__"] = None  # Python 3.10 has no such attribute
+    return list(summary.format_exception_only())[-1].strip()
+
+
 def _may_pass(error: BaseException) -> bool:
     name = type(error).__name__
-    text = traceback.format_exception_only(error)[-1]
+    text = describe(error)
     if name in RELAYING_TYPES or LASTING_TEXTS.search(text.partition("\n")[0]):
         return False
     if name in PASSING_TYPES or _has_lost_worker(error):
@@ -50,8 +60,7 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
 
 def has_killed_worker(error: BaseException) -> bool:
     """Returns whether a loader's worker was killed from outside. A fault of its own sends another signal."""
-    return any(_has_lost_worker(each) or KILLED_WORKER in traceback.format_exception_only(each)[-1]
-               for each in _chain(error))
+    return any(_has_lost_worker(each) or KILLED_WORKER in describe(each) for each in _chain(error))
 
 
 def classify(error: BaseException) -> str:

@@ -559,7 +559,7 @@ class Run:
         except BaseException as error:
             self._require_loaded(error)
             if not isinstance(error, KeyboardInterrupt):
-                self.error = traceback.format_exception_only(error)[-1].strip()
+                self.error = failures.describe(error)
                 run_identity.withdraw_offer(self._file)
             if (cell := self._keeper.running_cell) and not failures.has_killed_worker(error):
                 cell.witness.on_error(error)
