@@ -5,12 +5,16 @@ import os
 import re
 import shlex
 import signal
+import socket
+import subprocess
+import threading
 import time
 from pathlib import Path
 
 import pytest
-from cli import Cli
+from cli import BUILD, Cli
 from run_status import await_status, pause, read_all
+from variations import quick_and_extended
 from waiting import DEADLINE, assert_holds, wait_until
 
 RUN = "run", "train.py", "--resume"
@@ -52,6 +56,19 @@ def kill():
 
 def hang():
     threading.Event().wait()
+
+def compute(seconds):
+    import hashlib
+    end, block = time.monotonic() + seconds, bytes(1 << 20)
+    list(iter(lambda: hashlib.sha256(block) and time.monotonic() > end, True))
+
+def spin():
+    # Keeps a core busy in native code without the GIL, as a hung collective does.
+    import ctypes
+    libc, lock = ctypes.CDLL(None), ctypes.c_int()
+    libc.pthread_spin_init(ctypes.byref(lock), 0)
+    libc.pthread_spin_lock(ctypes.byref(lock))
+    libc.pthread_spin_lock(ctypes.byref(lock))
 
 def hold():
     wait(lambda: os.path.exists(os.environ["HOME"] + "/go"))
@@ -183,6 +200,106 @@ def test_a_retry_continues_as_saved_and_leaves_no_process_behind(cli):
         os.kill(int((cli.home / "left").read_text().split()[-1]), signal.SIGKILL)
     assert out == TOTAL and "continues as saved" in err
     assert not Path(f"/proc/{left}/fd/0").exists()
+
+
+def extended(*values):
+    return pytest.param(*values, marks=pytest.mark.extended)
+
+
+def shell(text, retries=2):
+    return "run", "--resume", "--retry", retries, "--", "bash", "-c", text.replace("python", '"$REITOS_PYTHON"')
+
+
+@pytest.mark.parametrize("text, is_retried", [
+    ("Triton Error [CUDA]: unknown error", True),
+    extended("INTERNAL: Failed to synchronize the stream: CUDA_ERROR_LAUNCH_FAILED", True),
+    extended("INTERNAL: operation gpuGetLastError() failed: an illegal memory access was encountered", True),
+    extended("Triton Error [CUDA]: out of memory", False)])
+def test_a_gpu_error_is_recognized_by_its_message_and_not_its_note(cli, text, is_retried):
+    write(cli, f"error = RuntimeError({text!r}); error.__notes__ = ['For simplicity, ...']; raise error", 4)
+    done = cli(*RUN, "--retry", "1", rc=0 if is_retried else 1)
+    assert done.out == TOTAL * is_retried and f"the program raised RuntimeError: {text}." in done.err
+
+
+@pytest.mark.parametrize("command", ["python train.py || exit 1", "python train.py | cat"])
+def test_a_killed_run_is_retried_whatever_its_wrapper_returns(cli, command):
+    write(cli, "cues.kill()", 4)
+    done = cli(*shell(command))
+    assert done.out == TOTAL and "train.py was killed. Continuing in" in done.err
+
+
+@pytest.mark.parametrize("fault, command, code", [
+    ("os._exit(0)", "python train.py | cat", 0), extended("os._exit(3)", "python train.py || exit 1", 1),
+    extended("os.execvp('true', ['true'])", "python train.py | cat", 0),
+    extended("__import__('ctypes').CDLL(None).exit(3)", "exec python train.py", 3)])
+def test_a_run_that_leaves_by_itself_was_not_killed(cli, fault, command, code):
+    write(cli, fault, 4)
+    assert "Continuing in" not in cli(*shell(command), rc=code).err
+
+
+ABORT_AT_EXIT = "import ctypes; ctypes.CDLL(None).on_exit(ctypes.CDLL(None).abort, None)\n"
+STARTS_PROGRAM = "import subprocess; subprocess.run(['cat', '/dev/null'])\n"  # so the step cannot be skipped
+
+
+@pytest.mark.parametrize("end, words, code", [
+    (ABORT_AT_EXIT, (*RUN, "--retry", "2"), -signal.SIGABRT),
+    (STARTS_PROGRAM, shell("python train.py; python killed.py || exit 1"), 1),
+    extended(ABORT_AT_EXIT, shell("exec python train.py"), -signal.SIGABRT)],
+    ids=["script", "earlier-step", "command"])
+def test_a_finished_run_is_not_repeated(cli, end, words, code):
+    write(cli, "pass")
+    edit(cli, 'print("total", total)\n', f'print("total", total, flush=True)\n{end}')
+    (cli.work / "killed.py").write_text("import cues; cues.kill()")
+    done = cli(*words, rc=code)
+    assert done.out == TOTAL and "Not retrying, because train.py has finished" in done.err
+
+
+def test_a_finished_step_is_skipped_by_a_retry(cli):
+    write(cli, "pass")
+    done = cli(*shell('python train.py; mkdir "$HOME/.cache/once" && kill -9 $$; echo end'))
+    assert done.out == TOTAL + "end\n"
+
+
+def test_a_repeated_set_up_is_no_progress(cli):
+    (cli.work / "prepare.py").write_text("import time; time.sleep(0.5); print('prepared')")
+    (cli.work / "killed.py").write_text("import cues; cues.kill()")
+    done = cli(*shell("python prepare.py; python killed.py || exit 1", retries=1), rc=1)
+    assert done.out == "prepared\n" * 2 and "no retry of 1 is left" in done.err
+
+
+READS_AND_CRASHES = 'read first <&FD; mkdir once && kill -9 $$; echo $first; cat <&FD'
+
+
+def test_a_retry_reads_a_file_from_where_the_first_attempt_did(cli):
+    (cli.work / "items").write_text("header\none\ntwo\n")
+    with open(cli.work / "items", "rb", buffering=0) as items:
+        items.readline()
+        assert cli(*shell(READS_AND_CRASHES.replace("FD", "0")), stdin=items).out == "one\ntwo\n"
+
+
+@pytest.mark.parametrize("kind", ["pipe", "socket", "substitution"])
+def test_a_stream_prevents_a_retry_only_if_it_was_read(cli, kind):
+    reader, writer = [end.detach() for end in socket.socketpair()] if kind == "socket" else os.pipe()
+    os.write(writer, b"one\ntwo\n")
+    os.close(writer)
+    fd, options = (reader, {"pass_fds": [reader]}) if kind == "substitution" else (0, {"stdin": reader})
+    try:
+        assert cli(*shell("mkdir unread && kill -9 $$; echo end"), **options).out == "end\n"
+        done = cli(*shell(READS_AND_CRASHES.replace("FD", str(fd))), rc=-signal.SIGKILL, **options)
+    finally:
+        os.close(reader)
+    assert done.out == "" and "cannot read that again" in done.err
+
+
+def test_a_retry_ends_a_daemon_of_the_attempt_but_no_process_of_its_caller(cli):
+    (cli.work / "job.sh").write_text("""
+        if [ -e daemon ]; then kill -0 $(cat daemon) || echo gone; kill $(cat stranger) && echo spared; exit; fi
+        (setsid sleep 1000 >/dev/null 2>&1 & echo $! >daemon)
+        kill -9 $$""")
+    caller = 'sleep 1000 >/dev/null 2>&1 & echo $! >stranger; exec "$0" run --resume --retry 1 -- sh job.sh'
+    done = subprocess.run(["sh", "-c", caller, BUILD / "reitos"], cwd=cli.work, env=cli.env, text=True,
+                          stdin=subprocess.DEVNULL, capture_output=True, timeout=DEADLINE, check=True)
+    assert done.stdout == "gone\nspared\n"
 
 
 @pytest.mark.parametrize("how", ["terminate", "pause", "kill"])

@@ -16,9 +16,9 @@ RELAYING_TYPES = {"ProcessRaisedException", "ChildFailedError", "CalledProcessEr
 PASSING_TEXTS = re.compile(
     r"DataLoader worker \(pid.*(killed by signal|exited unexpectedly)|DataLoader timed out"
     r"|Pin memory thread exited"
-    r"|Connection (closed|reset) by peer|gloo/transport|Gloo connectFullMesh|\bNCCL (error|communicator|operation)"
+    r"|Connection (closed|reset) by peer|gloo/transport|Gloo connectFullMesh"
+    r"|\bNCCL (error|communicator|operation)|Triton Error \[(CUDA|HIP)\]"
     r"|\b(CUDA|HIP) (driver )?error|CUDA_ERROR_|cudaError|CUBLAS_STATUS_|CUDNN_STATUS_"
-    r"|Triton Error \[(CUDA|HIP)\]"
     # JAX quotes the CUDA runtime's description of an error without its name.
     r"|unspecified launch failure|illegal (memory access|instruction)|uncorrectable (ECC|NVLink) error")
 LASTING_TEXTS = re.compile(

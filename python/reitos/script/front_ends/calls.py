@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
-from reitos.script.common import command_line, job
+from reitos.script.common import callers, command_line, job
 from reitos.script.front_ends import commands
 
 if TYPE_CHECKING:
@@ -31,6 +31,8 @@ LAUNCHES = Patch("subprocess.Popen, os.system, os.execv, os.execve",
                  "In a script: gives savepoints to the ranks of a launcher that it starts, such as torchrun.")
 AGENT = Patch("torch.distributed.launcher.api.launch_agent",
               "In a script: gives savepoints to the ranks that it starts through elastic_launch().")
+EXITS = Patch("os._exit, os.execv, os.execve",
+              "With `--retry` or `--requeue`: tells a script that leaves by itself from one that is killed.")
 
 
 def _words_of(command: Any) -> list[str]:
@@ -44,8 +46,9 @@ def _words_of(command: Any) -> list[str]:
 class Calls:
     """Installs the wrappers, which run in any thread."""
 
-    def __init__(self, front_end: FrontEnd) -> None:
+    def __init__(self, front_end: FrontEnd, note_exit: Callable[[], None]) -> None:
         self._front_end = front_end
+        self._note_exit = note_exit
         self._settings = {name: value for name, value in os.environ.items() if name.startswith("REITOS_")}
         self._plain_execve = os.execve
         self._launcher = ""  # the name of this process's Member, while it is torchrun's agent
@@ -53,6 +56,9 @@ class Calls:
         self._wrap(os, "system", self._system)
         self._wrap(os, "execv", self._exec)  # os.execvp() and the others call these two
         self._wrap(os, "execve", self._exec)
+        if callers.find_retry()[0]:
+            for name in "_exit", "execv", "execve":
+                self._wrap(os, name, self._leave, EXITS)
         os.supports_fd.add(os.execve)
         LAUNCHES.observe(subprocess.Popen, "_handle_exitstatus",
                          after=lambda _, process, *args, **named: front_end.on_exit(process.pid))
@@ -74,6 +80,10 @@ class Calls:
         if holder is os:
             wrapper.__module__ = "os"  # where pickle finds it; the original is in posix
         patch.replace(holder, name, wrapper)
+
+    def _leave(self, plain: Callable[..., Any], *args: Any, **named: Any) -> Any:
+        self._note_exit()
+        return plain(*args, **named)
 
     def _is_launch(self, words: list[str], uses_shell: bool = False, folder: Any = None) -> bool:
         """Returns whether the command is to be part of the job. If so, the front end has prepared for it."""

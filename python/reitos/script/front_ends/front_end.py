@@ -72,7 +72,7 @@ class FrontEnd:
         self._has_relayed = False
         self._has_warned = False
         self._has_unfinished_steps = False  # from an earlier attempt
-        Calls(self)
+        Calls(self, run.status.note_exit)
 
     # ---- its own savepoints; for the main thread ----
 

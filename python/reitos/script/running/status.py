@@ -119,7 +119,7 @@ class ScriptStatus:
         self._launch_id = str(origin.get("id") or os.path.dirname(self._file.path))
         self._supervisor = str(origin.get("supervisor", ""))
         fields = {**self._origin, "kernel": keeper.kernel, "execution": self._file.key,
-                  "supervisor": self._supervisor or None, "tenant": self._tenant}
+                  "supervisor": self._supervisor or None, "tenant": self._tenant, "parent": os.getppid()}
         self._publisher = Publisher(keeper.files, keeper.notices, fields, self._output.last_line, self._pause)
         self._publisher.can_save = lambda: bool(keeper.interval)
         self._publisher.attempts = Attempts(time.time())
@@ -167,6 +167,11 @@ class ScriptStatus:
             self._publisher.publish(failure=failures.classify(error))
         if not self._run.error:  # the traceback of an interrupt says nothing about the run
             self.release_streams()
+
+    def note_exit(self) -> None:
+        """Records that the program leaves without its exit handlers, and so was not killed. For any thread."""
+        if self._publisher:
+            self._publisher.publish(has_exited=True)
 
     def release_streams(self) -> None:
         """Stops recording the output."""

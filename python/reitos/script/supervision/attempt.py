@@ -1,7 +1,8 @@
 """One `reitos run --resume` that a supervisor or a drill has started: its processes, status and signals.
 
 The parent blocks the signals that concern it, and takes them in wait(). It signals only descendants of that
-command. The store's process, the shim and the daemon have detached themselves, and so are not among them.
+command, and adopts its orphans so that none escapes. The store's process, the shim and the daemon have
+detached themselves, and are left alone.
 """
 
 from __future__ import annotations
@@ -16,19 +17,20 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from reitos.autosave.saving.status import record_file
+from reitos.autosave.saving.status import record_file, stalls
 from reitos.script.common import callers
 from reitos.script.common.callers import Process
+from reitos.script.supervision.outcome import LIVE_STATES
 
 STOPPING = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
 RELAYED = {signal.SIGUSR1, signal.SIGUSR2}  # a scheduler's warnings
 SHARED_PROGRAMS = b"reitosd", b"reitos-shim"  # other runs may use one that the command has started
 POLL_S = 0.1
-LISTING_S = 1  # between two searches for new processes
 STOP_S = 300  # for the last savepoint
 LEFTOVERS_S = 5
 DEATH_S = 120  # a process that holds a GPU is slow to die
 PR_SET_PDEATHSIG = 1
+PR_SET_CHILD_SUBREAPER = 36
 SI_KERNEL = 0x80  # the terminal has sent the signal, and so to the program too
 
 Record = dict[str, Any]
@@ -68,14 +70,11 @@ def _read_first_environment() -> dict[bytes, bytes]:
     return {name: value for name, equals, value in entries if name and equals}
 
 
-def _find_descendants(roots: set[Process]) -> set[Process]:
-    """Returns those of the processes that are running, with all their descendants."""
-    running = [each for each in callers.all_processes() if each.name not in SHARED_PROGRAMS]
-    identities = {(each.pid, each.birth) for each in roots}
-    found = [each for each in running if (each.pid, each.birth) in identities]
-    for parent in found:
-        found += [each for each in running if each.parent == parent.pid and each not in found]
-    return set(found)
+def _is_shared(process: Process) -> bool:
+    """Returns whether it is a helper that has detached itself. A store may still be writing a savepoint."""
+    if process.parent == os.getpid() and process.group != os.getpgrp():
+        return process.name.startswith(b"reitos")
+    return process.name in SHARED_PROGRAMS
 
 
 class Attempt:
@@ -91,8 +90,10 @@ class Attempt:
         self._signals = signals
         self._records: dict[str, Record] = {}
         self._modified_ns = self._list_status_files()
-        self._listed_at = 0.0
         parent = os.getpid()
+        # Such as the `tee` of a shell that has become this process.
+        self._strangers = {each.pid for each in callers.all_processes() if each.parent == parent}
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
 
         def prepare_child() -> None:
             if is_tied:  # as if `reitos run` itself were killed
@@ -106,8 +107,6 @@ class Attempt:
         self._child = subprocess.Popen(
             command, env={**_read_first_environment(), **added}, close_fds=False,
             stdout=sys.stderr if is_quiet else None, preexec_fn=prepare_child)  # noqa: PLW1509 - one thread
-        first = callers.read_process(self._child.pid)
-        self._processes = {first} if first else set()  # they stay known if their parent ends
 
     # ---- following it ----
 
@@ -134,10 +133,14 @@ class Attempt:
                     self._records[path] = record
         return dict(self._records)
 
-    def _list_processes(self) -> set[Process]:
-        self._processes = _find_descendants(self._processes)
-        self._listed_at = time.monotonic()
-        return self._processes
+    def _list_processes(self) -> list[Process]:
+        """Returns the command, its orphans and all their descendants."""
+        running = [each for each in callers.all_processes()
+                   if each.pid not in self._strangers and not _is_shared(each)]
+        found = [each for each in running if each.parent == os.getpid()]
+        for parent in found:
+            found += [each for each in running if each.parent == parent.pid]
+        return found
 
     def has_process(self, record: Record) -> bool:
         """Returns whether a run's process is a running descendant of the command."""
@@ -149,26 +152,35 @@ class Attempt:
         """Returns whether one of the command's processes has this name."""
         return any(each.name == name for each in self._list_processes())
 
+    def find_killed(self) -> list[Record]:
+        """Returns the runs that have died without a word, behind a launcher that may not say how."""
+        return [each for each in self.read_status().values()
+                if each["state"] in LIVE_STATES and not each.get("has_exited") and not stalls.is_alive(each)
+                and self._child.pid not in (each["pid"], each.get("parent"))]
+
     def send(self, number: int) -> None:
         """Sends a signal to `reitos run`, which passes it on."""
         self._child.send_signal(number)
 
     def wait(self) -> None:
         """Waits for a moment, and then updates `exit_code`. Raises Interrupted."""
-        if time.monotonic() - self._listed_at >= LISTING_S:
-            self._list_processes()
         if number := self._signals.wait(POLL_S):
             self._child.send_signal(number)
-        self._child.poll()
+        self._reap()
+
+    def _reap(self) -> None:
+        """Collects the command, and the orphans that have ended. A zombie would pass for a running daemon."""
+        with contextlib.suppress(ChildProcessError):  # none is left
+            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                self._strangers.discard(ended[0])
+                if ended[0] == self._child.pid:
+                    self._child.returncode = os.waitstatus_to_exitcode(ended[1])
+        self._child.poll()  # Linux collects it if the caller ignores SIGCHLD
 
     # ---- ending it ----
 
     def kill(self) -> bool:
         """Kills all processes, without letting one react to another's end. Returns whether all have ended."""
-        for record in self.read_status().values():  # a launcher may have died before its ranks were listed
-            process = callers.read_process(record["pid"])
-            if process and (record["host"], record["birth"]) == (os.uname().nodename, process.birth):
-                self._processes.add(process)
         stopped: dict[int, Process] = {}
         deadline = time.monotonic() + LEFTOVERS_S  # those of another user do not stop, and may keep forking
         while time.monotonic() < deadline:
@@ -183,6 +195,7 @@ class Attempt:
         callers.await_end(list(stopped.values()), DEATH_S)
         with contextlib.suppress(subprocess.TimeoutExpired):  # the result reports it
             self._child.wait(DEATH_S)
+        self._reap()
         return self.exit_code is not None and not self._list_processes()
 
     def stop(self, has_signal: bool = False) -> None:
@@ -190,12 +203,11 @@ class Attempt:
 
         With `has_signal`, the terminal has interrupted the program already.
         """
-        self._list_processes()
         if not has_signal:
             self._child.terminate()
         deadline = time.monotonic() + STOP_S
         with contextlib.suppress(Interrupted):
             while self.exit_code is None and time.monotonic() < deadline:
                 self.wait()
-            callers.await_end(list(self._list_processes()), LEFTOVERS_S)
+            callers.await_end(self._list_processes(), LEFTOVERS_S)
         self.kill()

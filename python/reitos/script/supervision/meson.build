@@ -2,6 +2,7 @@ module_files = files(
   '__init__.py',
   'attempt.py',
   'command.py',
+  'inputs.py',
   'outcome.py',
   'slurm_job.py',
   'supervisor.py',

@@ -1,12 +1,15 @@
-"""Judges how an attempt has ended, from its exit code and the status of its runs. All functions are pure."""
+"""Judges how an attempt has ended, from its exit code and the status of its runs. Nothing here has effects."""
 
 from __future__ import annotations
 
+import math
+import os
 import signal
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from reitos.autosave.saving.status.record_file import Record
-from reitos.script.common import failures
+from reitos.script.common import failures, job
 from reitos.wording.messages import message
 
 LIVE_STATES = "running", "waiting", "stepped-aside", "pausing"
@@ -40,16 +43,43 @@ def place_of(records: list[Record]) -> tuple[str, str] | None:
     return None
 
 
-def _find_cause(exit_code: int, records: list[Record]) -> tuple[str, bool] | None:
+def has_finished(record: Record) -> bool:
+    """Returns whether a run's program has succeeded, whatever has happened to its process afterwards."""
+    if record["state"] in LIVE_STATES and not record.get("failure"):
+        return not os.path.exists(record["run_file"])  # it is removed before the last version is stored
+    return bool(record["state"] == "finished")
+
+
+def find_repeated(records: list[Record]) -> Record | None:
+    """Returns a finished run that another attempt would start again, because it cannot be skipped.
+
+    If a later run is unfinished, a step without a savepoint counts as the set-up for that. A run that has ended
+    beside an unfinished one is usually its rank or child, for which the other's savepoint answers.
+    """
+    finished = list(filter(has_finished, records))
+    unfinished_since = min((each["started_at"] for each in records if each not in finished), default=math.inf)
+    for record in finished:
+        is_setup = unfinished_since < math.inf and not record.get("saved_at")
+        if is_setup or record["updated_at"] > unfinished_since:
+            continue
+        done = job.read_json(record["step"] + job.DONE)
+        if done is None or done.get("obstacles"):
+            return record
+    return None
+
+
+def _find_cause(exit_code: int, records: list[Record], killed: Sequence[Record]) -> tuple[str, bool] | None:
     number = _signal_of(exit_code)
-    killed = [each for each in records if each["state"] in LIVE_STATES]
     errors = {each.get("failure"): each.get("error") for each in records if each["state"] == "failed"}
     if number in STOP_SIGNALS and not errors:
         return None
     if number and not errors:
         return message("attempt-killed", signal=signal.strsignal(number) or number), True
-    if ranks := [rank for each in killed if (rank := _rank_of(each)) is not None]:  # the others fail after it
+    live = [each for each in records if each["state"] in LIVE_STATES]
+    if ranks := [rank for each in live if (rank := _rank_of(each)) is not None]:  # the others fail after it
         return message("attempt-rank-killed", rank=min(ranks)), True
+    if killed:  # a later step may have failed for lack of its results
+        return message("attempt-run-killed", program=os.path.basename(killed[0]["script"])), True
     for kind in failures.ORDINARY, failures.PASSING, failures.RELAYED:
         if kind in errors:
             return message("attempt-raised", error=str(errors[kind]).rstrip(". ")), kind == failures.PASSING
@@ -58,14 +88,17 @@ def _find_cause(exit_code: int, records: list[Record]) -> tuple[str, bool] | Non
     return message("attempt-exited", status=exit_code), False
 
 
-def judge(exit_code: int, records: list[Record]) -> Failure | None:
+def judge(exit_code: int, records: list[Record], killed: Sequence[Record] = ()) -> Failure | None:
     """Returns None if the command has succeeded, or somebody has stopped it.
 
-    `records` must be from before the attempt's remaining processes are killed.
+    `records` and `killed` (Attempt.find_killed()) must be from before the remaining processes are killed.
     """
-    if exit_code in (0, EXIT_PAUSED):
+    if exit_code == 0:  # as of `python train.py | tee log`, unless the command has done without that run
+        last_success = max((each["started_at"] for each in records if has_finished(each)), default=0)
+        killed = [each for each in killed if each["started_at"] > last_success]
+    if exit_code == EXIT_PAUSED or (exit_code == 0 and not killed):
         return None
-    found = _find_cause(exit_code, records)
+    found = _find_cause(exit_code, records, killed)
     return Failure(*found, place_of(records)) if found else None
 
 

@@ -7,8 +7,9 @@ The normal path:
 2. Once a second it reads the status of the attempt's runs. With retries, it kills a stalled attempt, and stops
    one whose loss has diverged. Near the end of a Slurm job, it asks the attempt to pause.
 3. When the attempt has ended, it kills what is left of a failed one. outcome.py says whether the failure may
-   pass, and base/retry_policy.h whether a retry is left. It waits longer each time, unless the attempt has
-   come further than the last, which shows that the last cause has passed.
+   pass, and base/retry_policy.h whether a retry is left. None follows that would repeat a finished run, or
+   lack some of its input (inputs.py). It waits longer each time, unless the attempt has come further than the
+   last, which shows that the last cause has passed.
 
 A signal to stop ends the supervision, and only a preemption is requeued after one. If this process is killed,
 the attempt runs on. The lock of its run file then keeps any other attempt out.
@@ -31,6 +32,7 @@ from reitos.script import report
 from reitos.script.common.notify import notify
 from reitos.script.supervision import outcome
 from reitos.script.supervision.attempt import RELAYED, STOPPING, Attempt, Interrupted, Signals
+from reitos.script.supervision.inputs import Inputs
 from reitos.script.supervision.outcome import Failure
 from reitos.script.supervision.slurm_job import SlurmJob
 from reitos.script.supervision.witness import Witness
@@ -62,6 +64,8 @@ class Supervisor:
         self._started = time.monotonic()
         self._signals = Signals(stopping=STOPPING | RELAYED)
         self._witness = Witness()
+        self._inputs = Inputs()
+        self._finished: set[str] = set()  # the run files of the steps that have counted as progress
         self._is_stopped = False  # by a signal
         self._is_job_ending = False
         self._has_terminated = False  # for the job's end
@@ -86,7 +90,7 @@ class Supervisor:
                 self._requeue(attempt, records)
                 return 1
             if failure is None and not self._is_stopped and not self._is_job_ending:
-                failure = outcome.judge(attempt.exit_code, records)
+                failure = outcome.judge(attempt.exit_code, records, attempt.find_killed())
             if failure is None or not self._prepare_retry(attempt, failure, number):
                 self._requeue(attempt, records)
                 return attempt.exit_code
@@ -269,7 +273,16 @@ class Supervisor:
             if records:  # otherwise the run was refused, which has been said
                 report(message("retry-pointless", cause=failure.cause))
             return False
-        saved_s, lost_s = outcome.measure_work(records)
+        if finished := outcome.find_repeated(records):
+            program = os.path.basename(finished["script"])
+            self._give_up(message("retry-would-repeat", program=program, cause=failure.cause))
+            return False
+        if not self._inputs.rewind():
+            self._give_up(message("retry-lacks-input", cause=failure.cause))
+            return False
+        new = [each for each in records if each["run_file"] not in self._finished]
+        self._finished.update(each["run_file"] for each in records if each["state"] == "finished")
+        saved_s, lost_s = outcome.measure_work(new)
         is_allowed = self._retries > 0
         if number:
             self._fruitless, is_allowed = _state.count_crash(self._fruitless, saved_s, self._lost_s,
