@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import signal
 from typing import NamedTuple
@@ -36,13 +37,25 @@ def birth_of(pid: int) -> str | None:
     return fields[START_TIME].decode()
 
 
+def children_of(parent: int) -> set[int]:
+    found: set[int] = set()
+    for path in glob.glob(f"/proc/{parent}/task/*/children"):
+        with contextlib.suppress(OSError), open(path, "rb") as file:  # the thread has ended
+            found.update(map(int, file.read().split()))
+    return found
+
+
+def cpu_seconds(pid: int) -> float:
+    """Returns the processor time of a process and its finished children, or 0 if it is gone."""
+    return sum(map(int, _read_stat(pid)[TIMES])) / os.sysconf("SC_CLK_TCK")
+
+
 def members(session: int) -> list[Member]:
     found = []
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
         with contextlib.suppress(OSError):  # it has just exited
             if os.getsid(pid) == session and (fields := _read_stat(pid)):
-                cpu_s = sum(map(int, fields[TIMES])) / os.sysconf("SC_CLK_TCK")
-                found.append(Member(pid, cpu_s, fields[STATE] in (b"R", b"D")))
+                found.append(Member(pid, cpu_seconds(pid), fields[STATE] in (b"R", b"D")))
     return found
 
 

@@ -342,6 +342,57 @@ def test_a_stalled_run_is_ended_and_continued(cli, fault):
     assert re.fullmatch(r"it has made no progress for \d+ s at step=4", show(cli)["attempts"][0]["cause"])
 
 
+WORK_S = 12  # longer than the limit, and the five seconds after it
+PRINTER = f"for i in $(seq {WORK_S}); do echo . >&2; sleep 1; done"
+WORK = {
+    "download": "urllib.request.urlopen(os.environ['REITOS_TEST_URL']).read()",
+    "child": f"subprocess.run({PRINTER!r}, shell=True)",
+    "pool": f"multiprocessing.Pool(1).map(cues.compute, [{WORK_S}])",
+    "system": f"os.system({PRINTER!r})",
+    "silent-child": f"subprocess.run([sys.executable, '-c', 'import cues; cues.compute({WORK_S})'])",
+    "thread": f"worker = threading.Thread(target=cues.compute, args=[{WORK_S}]); worker.start(); worker.join()",
+    "light-tasks": f"multiprocessing.pool.ThreadPool(1).map(time.sleep, [0.5] * {2 * WORK_S}, 1)"}
+
+
+def serve_slowly(server):
+    with server, server.accept()[0] as connection:
+        connection.recv(4096)
+        connection.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
+        for _ in range(4 * WORK_S):
+            connection.sendall(b"x")
+            time.sleep(0.25)
+
+
+@pytest.mark.parametrize("kind", quick_and_extended(list(WORK), ["download", "child", "pool"]))
+def test_work_that_the_program_waits_for_is_no_stall(cli, kind):
+    write(cli, WORK[kind], 4)
+    edit(cli, "import os,", "import multiprocessing.pool, subprocess, sys, threading, urllib.request, os,")
+    if kind == "download":
+        server = socket.create_server(("127.0.0.1", 0))
+        cli.env.update(REITOS_TEST_URL=f"http://127.0.0.1:{server.getsockname()[1]}", no_proxy="*")
+        threading.Thread(target=serve_slowly, args=[server], daemon=True).start()
+    done = cli(*RUN, "--retry", "0", "--stall", "5")
+    assert done.out == TOTAL
+
+
+TRACKER = "subprocess.Popen('while sleep 1; do echo alive; done >/dev/null', shell=True)"
+HANGS = {
+    "spin": f"{TRACKER}; cues.spin()",
+    "collective": "subprocess.Popen([sys.executable, '-c', 'import cues; cues.spin()']); "
+                  "exec('libc.pause()', {'__name__': 'torch.distributed.c10d', 'libc': ctypes.CDLL(None)})",
+    "pool": f"{TRACKER}; multiprocessing.Pool(1).apply(cues.hang)",
+    "child": "subprocess.run(['sleep', '1000'])",
+    "socket": "ends = socket.socketpair(); ends[0].makefile().read()"}
+
+
+@pytest.mark.parametrize("kind", quick_and_extended(list(HANGS), ["spin"]))
+def test_a_hang_is_found_although_something_runs(cli, kind):
+    write(cli, HANGS[kind], 4)
+    edit(cli, "import os,", "import ctypes, multiprocessing, socket, subprocess, sys, os,")
+    done = cli(*RUN, "--retry", "1", "--stall", "4")
+    assert done.out == TOTAL and "has made no progress" in done.err
+
+
 def test_a_debugger_is_no_stall(cli):
     write(cli, "breakpoint()", 4)
     reader, writer = os.pipe()

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import glob
 import os
 import signal
 import sys
 from collections.abc import Collection
 from typing import NoReturn
 
+from reitos.scratch.session import children_of
 from reitos.wording.messages import message
 
 
@@ -28,16 +28,8 @@ def _open_descriptors() -> dict[int, tuple[int, int]]:
     return found
 
 
-def _children(parent: int) -> set[int]:
-    found: set[int] = set()
-    for path in glob.glob(f"/proc/{parent}/task/*/children"):
-        with contextlib.suppress(OSError), open(path, "rb") as file:  # the thread has ended
-            found.update(map(int, file.read().split()))
-    return found
-
-
 def _kill_tree(pid: int) -> None:
-    below = _children(pid)
+    below = children_of(pid)
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.kill(pid, signal.SIGKILL)
     for child in below:
@@ -46,7 +38,7 @@ def _kill_tree(pid: int) -> None:
 
 def reap_children(spared: Collection[int]) -> None:
     """Ends the replaced program's children. A forked one keeps its parent's GPU memory allocated."""
-    for pid in _children(os.getpid()).difference(spared):
+    for pid in children_of(os.getpid()).difference(spared):
         _kill_tree(pid)  # a pool may have replaced a killed worker
         with contextlib.suppress(ChildProcessError):  # SIGCHLD is ignored
             os.waitpid(pid, 0)
@@ -74,7 +66,7 @@ class Origin:
         self._folder = os.getcwd()
         self._mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self._inherited = {fd: file for fd, file in _open_descriptors().items() if os.get_inheritable(fd)}
-        self.children = _children(os.getpid())  # such as the `tee` of a shell that has become this process
+        self.children = children_of(os.getpid())  # such as the `tee` of a shell that has become this process
 
     def find_obstacle(self) -> str | None:
         """Returns why a new program would not start as this one has, or None."""
@@ -105,6 +97,6 @@ class Origin:
         os.chdir(self._folder)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # PyTorch's handler reports a worker's death
         signal.pthread_sigmask(signal.SIG_SETMASK, self._mask)
-        for pid in _children(os.getpid()) - self.children:
+        for pid in children_of(os.getpid()) - self.children:
             _kill_tree(pid)
         os.execve(self._program, self._arguments, {**self._environment, **variables})

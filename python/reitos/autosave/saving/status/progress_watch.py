@@ -1,7 +1,7 @@
 """Notices when a run last made progress, and how long a gap would be a stall.
 
-A hung collective keeps the processor busy, so only the program's own movement counts. Once a second, the
-timer's thread takes a *signature* of the main thread, and any change is progress:
+A hung collective keeps the processor busy, so the program's own movement counts, with what work_meter.py
+sees. Once a second, the timer's thread takes a *signature* of the main thread, and any change is progress:
 
 - In a loop, it holds the variables that the running loops assign, the counters, and the places and variables of
   the functions that the innermost loop has called. A loop that only spins or sleeps changes none of them.

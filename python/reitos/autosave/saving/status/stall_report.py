@@ -16,10 +16,12 @@ from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.status import progress_watch, record_file, stalls
 from reitos.autosave.saving.status.progress_watch import ProgressWatch
 from reitos.autosave.saving.status.record_file import Record
+from reitos.autosave.saving.status.work_meter import WorkMeter
 from reitos.resources import gate
 from reitos.wording.messages import message
 
 QUIET_S = 1.5  # after this, a process says where it waits
+UNMETERED_SHARE = 1 / 8  # of the limit. Shorter gaps cost nothing, and an excused one does not raise it.
 SEARCH_S = 30  # between two searches for the other ranks
 
 
@@ -42,6 +44,7 @@ class StallReport:
         self._peers: list[str] = []  # their status files
         self._searched_at = -float(SEARCH_S)
         self._has_reported = False
+        self._meter = WorkMeter()
 
     def update(self, cell: RunningCell | None, record: Record, position: str) -> bool:
         """Sets the two fields of `record`. Returns whether the run has made progress since the last call."""
@@ -56,7 +59,9 @@ class StallReport:
         else:
             sample = progress_watch.take_sample(cell.code, position, record.get("last_line") or "")
             has_moved = self.watch.observe(sample, record.get("position") or "", record.get("saved_at"))
-        if self.watch.quiet_seconds and progress_watch.waits_for_person():
+        if has_moved:
+            self._meter = WorkMeter()
+        if self.watch.quiet_seconds and (progress_watch.waits_for_person() or self._waits_for_work()):
             self.watch.excuse()
         progress = {**self.watch.describe(), "job": membership.job, "rank": membership.rank}
         if self.watch.quiet_seconds >= QUIET_S:
@@ -64,6 +69,12 @@ class StallReport:
         record["progress"] = progress
         record["stall"] = self._find_stall(cell, record)
         return has_moved
+
+    def _waits_for_work(self) -> bool:
+        if self.watch.quiet_seconds < UNMETERED_SHARE * (self.watch.limit() or progress_watch.LIMIT_MIN_S):
+            return False
+        with self._unobserved():
+            return not progress_watch.is_in_collective() and self._meter.has_worked()
 
     def _read_ranks(self, own: Record) -> list[Record]:
         job = own["progress"]["job"]
