@@ -1,4 +1,6 @@
 /* reitos run: connects a run with the recorder, if an option asks for it. */
+#include "base/sys.h"
+#include "cli/commands/notebooks/command_process.h"
 #include "cli/commands/notebooks/run_choice.h"
 #include "cli/commands/notebooks/run_drill.h"
 #include "cli/commands/notebooks/run_job.h"
@@ -16,6 +18,8 @@ static int run_plain(struct run *r, const struct cli *c, struct err *e)
 static int run_run(struct cli *c, struct err *e)
 {
     int rc = run_supervisor_check(c, e);
+    if (rc >= 0 && !sys.env("REITOS_STEP")) /* a job knows its steps by their process IDs */
+        rc = command_process_guard_container(e);
     if (rc < 0)
         return rc;
     if (cli_given(c, "drill"))

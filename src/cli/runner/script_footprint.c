@@ -147,7 +147,7 @@ static _Noreturn void be_watcher(const char *data, pid_t pid, uint64_t start, co
 static bool adopts_orphans(void)
 {
     int is_subreaper = 0;
-    return getpid() == 1 || (prctl(PR_GET_CHILD_SUBREAPER, &is_subreaper) == 0 && is_subreaper);
+    return prctl(PR_GET_CHILD_SUBREAPER, &is_subreaper) == 0 && is_subreaper;
 }
 
 void script_footprint_watch(const char *data, const char *script)

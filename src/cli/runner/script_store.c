@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
@@ -56,6 +57,7 @@ static void detach(void)
     for (size_t i = 0; i < COUNTOF(ignored); i++)
         signal(ignored[i], SIG_IGN);
     setsid();
+    prctl(PR_SET_NAME, "reitos-store"); /* by which command_process.c finds it */
     autofd int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     dup2(null, STDIN_FILENO);
     dup2(null, STDOUT_FILENO);

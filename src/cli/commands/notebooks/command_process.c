@@ -5,16 +5,23 @@
 
 #include <errno.h>
 #include <signal.h>
+#include <string.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/process/proc.h"
+#include "base/sys.h"
 #include "cli/core/operand_command.h"
 
-#define SPREAD_NS 200000000 /* a scheduler signals the processes of a job one by one */
+#define SPREAD_NS 200000000     /* a scheduler signals the processes of a job one by one */
+#define STORE_EXIT_US 150000000 /* as EXIT_S in script/running/store_process.py */
+#define STORE_POLL_US 20000
+#define HOST_PID_NAMESPACE 0xEFFFFFFCU /* its inode, which Linux fixes */
 
 static const int relayed[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM};
 
@@ -78,13 +85,28 @@ static void relay(pid_t child, int witness, int number, struct command_end *end)
     end->relayed_sigterm |= number == SIGTERM;
 }
 
+/* Reaps the children that have exited, which include adopted orphans. Returns whether `child` is
+ * one of them. */
+static bool reap(pid_t child, int *ret_status)
+{
+    int status;
+    for (pid_t pid; (pid = waitpid(-1, &status, WNOHANG)) > 0;) {
+        if (pid == child) {
+            *ret_status = status;
+            return true;
+        }
+    }
+    return false;
+}
+
 static void await_end(const struct command_process *command, pid_t child, int witness,
                       const sigset_t *awaited, struct command_end *end)
 {
-    struct timespec patience = {.tv_sec = command->patience_s}, *limit = &patience;
+    struct timespec patience = {.tv_sec = command->patience_s};
+    const struct timespec *limit = command->on_long_run ? &patience : NULL;
     for (;;) { /* lower numbers come first, so no signal is left behind SIGCHLD */
         int number = sigtimedwait(awaited, NULL, limit);
-        if (number == SIGCHLD && waitpid(child, &end->status, WNOHANG) == child)
+        if (number == SIGCHLD && reap(child, &end->status))
             return;
         if (number > 0 && number != SIGCHLD)
             relay(child, witness, number, end);
@@ -95,8 +117,9 @@ static void await_end(const struct command_process *command, pid_t child, int wi
     }
 }
 
-int command_process_run(const struct command_process *command, struct command_end *ret,
-                        struct err *e)
+/* Returns 0 in the child at once, and 1 in this process when the child has ended. */
+static int fork_and_wait(const struct command_process *command, struct command_end *ret,
+                         struct err *e)
 {
     sigset_t awaited, inherited;
     sigemptyset(&awaited);
@@ -115,13 +138,73 @@ int command_process_run(const struct command_process *command, struct command_en
         die_with(parent);
         signal(SIGCHLD, on_child);
         sigprocmask(SIG_SETMASK, &inherited, NULL);
+        return 0;
+    }
+    if (command->on_start)
+        command->on_start(command->arg);
+    *ret = (struct command_end){0};
+    await_end(command, child, witness, &awaited, ret);
+    return 1;
+}
+
+int command_process_run(const struct command_process *command, struct command_end *ret,
+                        struct err *e)
+{
+    int rc = fork_and_wait(command, ret, e);
+    if (rc == 0) {
         environ = command->environment;
         _exit(exec_operand_command(command->cli));
     }
-    command->on_start(command->arg);
-    *ret = (struct command_end){0};
-    await_end(command, child, witness, &awaited, ret);
-    return 0;
+    return rc < 0 ? rc : 0;
+}
+
+/* Whether the container may end with this process. An init such as tini exits with its child. */
+static bool may_end_container(void)
+{
+    struct stat st;
+    if (getpid() == 1)
+        return true;
+    return getppid() == 1 && stat("/proc/self/ns/pid", &st) == 0 && st.st_ino != HOST_PID_NAMESPACE;
+}
+
+/* Sets *is_storing for a process that must finish. Process 1 kills the program's processes, as its
+ * exit would, because a store runs for as long as its script does. */
+static void review_leftover(void *is_storing, pid_t pid, pid_t thread, int depth)
+{
+    autofree char *path = xasprintf("/proc/%d/comm", pid);
+    autobuf struct buf name = BUF_INIT(64);
+    if (depth == 0 || thread != pid || fs_read_path(path, name.max, &name, NULL) < 0)
+        return;
+    if (conf_word("reitos-store\n|reitos-meter\n", buf_str(&name)))
+        *(bool *)is_storing = true;
+    else if (getpid() == 1 && !strstr(buf_str(&name), "reitos"))
+        kill(pid, SIGKILL);
+}
+
+static void await_stores(void)
+{
+    int64_t deadline_us = sys.mono_us() + STORE_EXIT_US;
+    while (sys.mono_us() < deadline_us) {
+        bool is_storing = false;
+        reap(0, NULL);
+        proc_walk(getpid(), true, review_leftover, &is_storing);
+        if (!is_storing)
+            return;
+        usleep(STORE_POLL_US);
+    }
+}
+
+int command_process_guard_container(struct err *e)
+{
+    struct command_end end;
+    if (!may_end_container())
+        return 0;
+    prctl(PR_SET_CHILD_SUBREAPER, 1); /* a store detaches itself */
+    int rc = fork_and_wait(&(struct command_process){0}, &end, e);
+    if (rc <= 0)
+        return rc;
+    await_stores();
+    command_process_exit(end.status);
 }
 
 void command_process_exit(int status)

@@ -28,6 +28,12 @@ struct command_end {
 int command_process_run(const struct command_process *command, struct command_end *ret,
                         struct err *e) WARN_UNUSED;
 
+/* Linux gives a container's first process no signal that it does not handle, and kills all others
+ * when it exits. If this process is that one or its child, the call returns only in a new child.
+ * This process relays signals and reaps orphans, waits until the stores of scripts have written
+ * their last savepoints, and then ends as the child did. */
+int command_process_guard_container(struct err *e) WARN_UNUSED;
+
 /* Ends this process as the command ended. */
 _Noreturn void command_process_exit(int status);
 
