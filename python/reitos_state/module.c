@@ -736,6 +736,8 @@ static PyMethodDef methods[] = {
     {"restart", state_restart, METH_NOARGS, "restart(): see restart.h"},
     {"watch_raw_descriptors", state_watch_raw_descriptors, METH_NOARGS,
      "watch_raw_descriptors(): see raw_descriptors.h"},
+    {"keep_descriptors", state_keep_descriptors, METH_O,
+     "keep_descriptors(table): see raw_descriptors.h"},
     {"catch_termination", state_catch_termination, METH_VARARGS,
      "catch_termination(fd, seconds): see termination.h"},
     {"outlast_termination", state_outlast_termination, METH_VARARGS,

@@ -4,6 +4,7 @@
 #include <frameobject.h>
 #include <stdbool.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #define FAST (METH_FASTCALL | METH_KEYWORDS)
 
@@ -95,12 +96,37 @@ FAST_HOOK(memfd_create)
 FAST_HOOK(open)
 FAST_HOOK(pidfd_open)
 
+static PyObject *kept;
+static pid_t keeper;
+
+/* Whether `number` is still the descriptor that keep_descriptors() was told of. */
+static bool is_kept(PyObject *number)
+{
+    PyObject *entry = kept ? PyDict_GetItem(kept, number) : NULL;
+    unsigned long long device, inode;
+    struct stat st;
+    if (!entry || getpid() != keeper || fstat((int)PyLong_AsLong(number), &st) < 0)
+        return false;
+    return PyArg_ParseTuple(entry, "KK", &device, &inode) && st.st_dev == device &&
+           st.st_ino == inode;
+}
+
+PyObject *state_keep_descriptors(PyObject *self, PyObject *table)
+{
+    (void)self;
+    Py_XSETREF(kept, Py_NewRef(table));
+    keeper = getpid();
+    Py_RETURN_NONE;
+}
+
 static PyCFunction plain_close;
 
 /* It forgets the number first, because another thread may get it during the call. */
 static PyObject *on_close(PyObject *module, PyObject *const *args, Py_ssize_t count,
                           PyObject *names)
 {
+    if (count == 1 && PyLong_CheckExact(args[0]) && is_kept(args[0]))
+        Py_RETURN_NONE;
     if (count == 1 && PyLong_CheckExact(args[0]) && PyDict_Contains(records, args[0]) == 1)
         PyDict_DelItem(records, args[0]);
     return ((fast_call)(void (*)(void))plain_close)(module, args, count, names);

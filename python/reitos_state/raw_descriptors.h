@@ -8,6 +8,9 @@
  * that was closed in another way stays, so the reader must compare it with the open descriptor. The
  * second has (device, inode) for the numbers that a file's fileno() has returned outside REITOS.
  *
+ * keep_descriptors(table) takes a dict from numbers to (device, inode), which the caller keeps up
+ * to date. In this process, but not in a forked one, os.close() skips those.
+ *
  * The definitions of the functions are changed instead of the module's attributes, so they keep
  * their identity and add no frame. Their hashes change. Their results and errors stay as they were.
  */
@@ -17,5 +20,6 @@
 #include <Python.h>
 
 PyObject *state_watch_raw_descriptors(PyObject *self, PyObject *unused);
+PyObject *state_keep_descriptors(PyObject *self, PyObject *table);
 
 #endif

@@ -105,7 +105,7 @@ class KernelKeeper(Keeper):
         """Returns the IPython callbacks that it needs."""
         kernel, shell, loop, link, queue = self.app.kernel, self.shell, self.loop, self.link, self.queue
         changes, cells, mark, notices, saver = self.changes, self.cells, self.mark, self.notices, self.saver
-        activity = Activity(self.app, loop, link)
+        activity = Activity(self.app, loop)
         ambient.running = activity.running
         check = RestoreCheck(shell, loop, link, queue, mark, notices, saver)
         gaps = idle.StateGaps(shell, link, queue, changes, cells, mark, saver, self.recovery)

@@ -149,6 +149,8 @@ def main() -> None:
         from reitos.script.steps import step_files
         if seat:  # now, while no module beside the script can hide one of Python's
             from reitos.script.stepping.leaving import Leaving
+            from reitos.state.common import descriptor_origins
+            descriptor_origins.declare(seat.link.socket.fileno())
         options = runs.beside(file.path, file.name, data, mirror or "none").options
         child_programs.install()
         run = Run(script, file, data, kernel, int(control), options, interval, step.rank if step else None)

@@ -795,6 +795,7 @@ TEXTS = {
     "scratch-paths-fixed": "{variable} is now {new}, but its binary data has paths in {old}, which cannot be replaced. Make the old path a link to the new one. Accept this only if the program no longer uses those paths.",
     "scratch-paths-in-view": "it is a slice of an array of paths, and the new scratch folder's name is too long for that array",
     "script-changed": "{path} has changed since the savepoint",
+    "script-closed-descriptors": "The script runs on without savepoints, because it has closed the file descriptors that REITOS uses.",
     "script-needs-other-python": "The run started in Python {saved}, and this is Python {here}. Its savepoint is kept: to continue, {remedy}.",
     "script-nested-too-deeply": "{program} is nested too deeply, and runs without savepoints.",
     "script-not-returned": "The script has stepped aside, and could not continue by itself: {why}",

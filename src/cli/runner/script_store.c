@@ -31,6 +31,7 @@ struct client {
     pid_t pid;          /* 0: its footprint is not recorded */
 };
 
+#define FIRST_NUMBER 256 /* of the script's descriptors; see state/common/descriptor_origins.py */
 #define MESSAGE_MAX 160
 #define GREETING_MAX 2048 /* "0 KERNEL" once the store is open, or else "ERROR_CODE MESSAGE" */
 
@@ -144,10 +145,20 @@ static void serve(const struct cli *c, const struct client *client)
     keep_close(keep);
 }
 
+/* Returns the descriptor under a high number, if the limit on open files leaves one. */
+static int move_up(int fd)
+{
+    int moved = fd < 0 ? -1 : fcntl(fd, F_DUPFD_CLOEXEC, FIRST_NUMBER);
+    if (moved < 0)
+        return fd;
+    close(fd);
+    return moved;
+}
+
 static int open_run_file(const char *path, struct err *e)
 {
     struct stat st;
-    autofd int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    autofd int fd = move_up(open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600));
     if (fd < 0)
         return err_errno(e, errno, "cannot write %s (choose another run file with -o)", path);
     if (!take_lock(fd, LOCK_OF_SCRIPT, F_SETLK) || fstat(fd, &st) < 0 || st.st_nlink == 0)
@@ -169,10 +180,10 @@ int script_store_start(const struct cli *c, const char *run_file, struct script_
         return file;
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) < 0)
         return err_errno(e, errno, "cannot create a socket");
-    autofd int control = ends[0];
+    autofd int control = move_up(ends[0]);
     pid_t pid = getpid(), child = fork();
     if (child == 0) {
-        close(ends[0]);
+        close(control);
         if (fork() == 0)
             serve(c, &(struct client){run_file, run_file, file, ends[1], NULL, pid});
         _exit(0);

@@ -50,6 +50,18 @@ def test_what_would_be_lost_needs_force(nb):
     assert result.text == "1\n" and "Not restored: link" in nb.shown(result)
 
 
+def test_the_status_file_of_a_long_cell_is_no_obstacle(nb):
+    pid = nb.pid()
+    nb.run("""
+import glob, os, time
+while not any("/run-status/" in os.path.realpath(path) for path in glob.glob("/proc/self/fd/*")):
+    time.sleep(0.1)
+x = 1
+%reitos restart""")
+    assert nb.run("print(x)").text == "1\n"
+    assert nb.pid() != pid
+
+
 def test_the_process_stays_if_nothing_can_be_saved(nb):
     pid = nb.pid()
     nb.run("%reitos restart\n%reitos off\nx = 1")

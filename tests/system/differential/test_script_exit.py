@@ -84,19 +84,80 @@ started = threading.Event()
 threading.Thread(target=Writer().run, daemon=True).start()
 started.wait()
 """
+# A tracker that sends its rows only when it is finalized, or from an exit handler that a call registers.
+TRACKER = """
+import atexit, threading
+from io import open  # Python removes the built-in before it finalizes
+class Buffer:
+    def __init__(self, path):
+        self.path, self.rows = path, []
+    def flush(self):
+        with open(self.path, "a") as file:
+            file.writelines(f"{row}\\n" for row in self.rows)
+        self.rows.clear()
+class Writer(Buffer):
+    def __del__(self):
+        self.flush()
+class Client:
+    shared = Writer("class.txt")
+writer = Writer("module.txt")
+def start():
+    buffer = Buffer("handler.txt")
+    atexit.register(buffer.flush)
+    atexit.register(print, "sent")
+    atexit.register(announce)
+    return buffer
+def announce():
+    print("announced")
+def serve(buffer):
+    thread = threading.Thread(target=threading.Event().wait, daemon=True)
+    thread.start()
+    atexit.register(lambda: (buffer, thread))
+"""
+TRACKED = f"""
+import atexit, os, sys, tracker
+{CUES}
+class Own(tracker.Writer):
+    pass
+def main():
+    local = Own("local.txt")
+    for step in range(4):
+        for each in own, local, buffer, tracker.writer, tracker.Client.shared:
+            each.rows.append(step)
+        save_if(step == 1)
+        if step == 2 and not os.path.exists("../go"):
+            END
+own, buffer = Own("own.txt"), tracker.start()
+atexit.register(print, "the script's handler")
+main()
+"""
+TRACKED_FILES = "own.txt", "local.txt", "handler.txt", "module.txt", "class.txt"
+ENDS = {"success": ("pass", 0), "exit": ("sys.exit(1)", 1), "exception": ("1 / 0", 1)}
 
 
 def prepare(source):
     cli = Cli()
     cli.env.update(PYTHONPATH=install_cues(cli.home), REITOS_STATE_AUTOSAVE="1000000")
     (cli.work / "helper.py").write_text(HELPER)
+    (cli.home / "site-packages/tracker.py").write_text(TRACKER)
     (cli.work / "train.py").write_text(source)
     return closing(cli)
 
 
-def run_plainly(cli):
-    return subprocess.run([PYTHON, "train.py"], cwd=cli.work, env=cli.env, capture_output=True, text=True,
-                          timeout=DEADLINE, check=True).stdout
+def run_plainly(cli, rc=0):
+    done = subprocess.run([PYTHON, "train.py"], cwd=cli.work, env=cli.env, capture_output=True, text=True,
+                          timeout=DEADLINE, check=False)
+    assert done.returncode == rc, done.stderr
+    return done.stdout
+
+
+def read_rows(cli):
+    return {name: (cli.work / name).read_text().split() for name in TRACKED_FILES}
+
+
+def track_plainly(statement, rc):
+    with prepare(TRACKED.replace("END", statement).replace(CUES, "save_if = bool")) as plain:
+        return run_plainly(plain, rc), read_rows(plain)
 
 
 def read_files(folder):
@@ -164,3 +225,48 @@ def test_a_file_that_the_thread_of_a_library_uses_is_left_open():
         for run in lambda: run_plainly(cli), lambda: cli(*RUN):
             run()
             assert len((cli.work / "log.gz").read_bytes()) < len(gzip.compress(b""))  # it has no trailer
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_finalizers_and_exit_handlers_run_after_any_end(end):
+    statement, rc = ENDS[end]
+    expected = track_plainly(statement, rc)
+    assert expected[1] == dict.fromkeys(TRACKED_FILES, list("012" if rc else "0123"))
+    with prepare(TRACKED.replace("END", statement)) as cli:
+        assert (cli(*RUN, rc=rc).out, read_rows(cli)) == expected
+        if rc:  # what the finalizers wrote is undone, so no row appears twice
+            (cli.home / "go").touch()
+            continued = cli(*RUN)
+            assert "Continuing" in continued.err
+            assert (continued.out, read_rows(cli)) == track_plainly("pass", 0)
+
+
+def test_the_exit_handlers_of_a_library_run_after_a_kill():
+    with prepare(TRACKED.replace("END", "kill_if(True)")) as cli:
+        cli(*RUN, rc=-signal.SIGKILL)
+        continued = cli(*RUN)
+        assert "Continuing" in continued.err
+        assert (continued.out, read_rows(cli)) == track_plainly("pass", 0)
+
+
+def test_a_handler_that_cannot_be_saved_costs_nothing_else():
+    source = TRACKED.replace("END", "kill_if(True)").replace("\nmain()", "\ntracker.serve(buffer)\nmain()")
+    with prepare(source) as cli:
+        cli(*RUN, rc=-signal.SIGKILL)
+        continued = cli(*RUN)
+        assert "Continuing" in continued.err and "atexit" not in continued.err
+        assert (continued.out, read_rows(cli)) == track_plainly("pass", 0)
+
+
+def test_a_failed_run_keeps_its_temporary_file():
+    source = f"""
+import os, tempfile
+{CUES}
+scratch = tempfile.NamedTemporaryFile(dir=".", prefix="scratch")
+for step in range(4):
+    save_if(step == 1)
+    assert step < 3
+"""
+    with prepare(source) as cli:
+        cli(*RUN, rc=1)
+        assert len(list(cli.work.glob("scratch*"))) == 1

@@ -75,6 +75,7 @@ class CloseCounter:
         if self._fd < 0:
             self._fd = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
             if self._fd >= 0:
+                self._fd = descriptor_origins.move_up(self._fd)
                 descriptor_origins.declare(self._fd)
         watch = self._libc.inotify_add_watch(self._fd, os.fsencode(path), IN_CLOSE_WRITE | IN_OPEN)
         if watch >= 0:

@@ -79,6 +79,9 @@ class RunFile:
         self._replacement: dict[str, Any] | None = None  # the file's record, after try_kept()
         self.is_tentative = False  # it is still empty, and stands for a finished run that is about to go back
 
+    def fileno(self) -> int:
+        return self._fd
+
     @property
     def key(self) -> str:
         """Of the run's savepoints; see reitos.autosave.saving.timeline.execution."""

@@ -15,6 +15,7 @@ from typing import Any
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.script.common.launch import Job
+from reitos.state.common import descriptor_origins
 from reitos.wording.messages import message
 
 LOCK_S, POLL_S = 20, 0.0005
@@ -28,6 +29,7 @@ class FileStore:
 
     def __init__(self, folder: str) -> None:
         self._fd = os.open(f"{folder}/store", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        descriptor_origins.declare(self._fd)
 
     def swap(self, key: str, expected: bytes, desired: bytes) -> bytes:
         self._lock()

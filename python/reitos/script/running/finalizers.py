@@ -1,16 +1,17 @@
-"""Finalizes a script's objects as the interpreter exits, so that a file that it never closed is complete.
+"""Finalizes objects at a script's end, so that a file that it never closed is complete.
 
-Plain Python does that by releasing the modules. Here, the timer's thread and the hooks of saving still refer to
-their variables, so nothing would be released. Instead:
+Plain Python does that by releasing the modules. Here it would release little: patches and native hooks lead to
+the engine, which refers to the script's variables, and to the modules and classes of libraries. Instead:
 
-1. After the script's exit handlers, schedule() finds the objects that have a finalizer.
+1. After the script's exit handlers, _find_objects() lists those of the script's objects that have a finalizer,
+   and any others that have a `__del__` method or hold a file that is open for writing.
 2. When Python empties sys.modules, they are finalized, each before the objects that it holds, and files last.
+   The interpreter records that, and never finalizes an object twice.
 3. The script's variables are then deleted, which releases native objects that have only a destructor.
-4. Python's next collection should release what only libraries hold, but we keep their modules and classes
-   alive too. Of what survives it, the open files, their holders and the script's own objects are finalized.
 
+A run that can continue takes step 2 at once and omits step 3, because its undo log ends before the interpreter.
 As in plain Python, what a daemon thread uses is left alone, and a finalizer's exception is only printed.
-Very long collections are data, and are not searched; step 3 still releases them.
+Very long collections are data, and are not searched.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.autosave.files.events import LIBRARY_CODE
-from reitos.state.process import registries
+from reitos.state.common.reflection import lookup
 
 ITEMS_MAX = 10_000
 COLLECTIONS = list, tuple, dict, set, frozenset
@@ -119,43 +120,44 @@ class Search:
         return [each for each in found if id(each) in wanted]
 
 
-def _in_finalizing_order(found: Iterable[object]) -> list[object]:
-    """Returns the objects that have a finalizer, with the files last."""
-    return sorted(filter(_state.has_finalizer, found), key=lambda each: issubclass(type(each), io.IOBase))
+def _needs_finalizing(value: Any, descriptors: set[int]) -> bool:
+    """Returns whether an object is finalized whoever holds it. Native code may still use other native objects."""
+    kind = type(value)
+    if kind is io.FileIO:
+        return not value.closed and value.fileno() in descriptors
+    if _module_of(kind).startswith("reitos."):
+        return False
+    return type(lookup(kind, "__del__")) is types.FunctionType
 
 
-class Survivors:
-    """Carries out step 4. It is a cycle, so the collection that follows its release finalizes it.
+def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace], in_use: list[object]) -> list[object]:
+    """Returns the objects that _needs_finalizing() and their holders, unless `in_use` leads to them."""
+    candidates = list(filter(_state.has_finalizer, gc.get_objects()))
+    wanted = [each for each in candidates if _needs_finalizing(each, descriptors)]
+    if not wanted:
+        return []
+    used = Search(namespaces)
+    used.exclude(id(each) for name, each in namespaces.items() if name.partition(".")[0] == "reitos")
+    used.find(in_use)
+    search = Search(())
+    search.exclude(map(id, namespaces.values()))
+    return [each for each in search.find_holders(candidates, wanted) if not used.has_seen(each)]
 
-    The other finalizers of libraries are left to Python, because native code may still use their objects.
-    """
 
-    def __init__(self, descriptors: set[int], own_modules: Iterable[str], in_use: list[object]) -> None:
-        self._cycle = self
-        self._descriptors = descriptors
-        self._own_modules = set(own_modules)
-        self._in_use = in_use
-        self._namespaces = {name: id(namespace) for name, namespace in _namespaces()}  # keeps none alive
-
-    def _is_wanted(self, value: object) -> bool:
-        if type(value) is io.FileIO:
-            return not value.closed and value.fileno() in self._descriptors
-        return _module_of(type(value)) in self._own_modules
-
-    def __del__(self) -> None:
-        # During a collection, get_objects() omits what that is about to release.
-        candidates = list(filter(_state.has_finalizer, gc.get_objects()))
-        wanted = list(filter(self._is_wanted, candidates))
-        if not wanted:
-            return
-        used = Search(self._namespaces)
-        used.exclude(key for name, key in self._namespaces.items() if name.partition(".")[0] == "reitos")
-        used.find(self._in_use)
-        search = Search(self._own_modules)
-        search.exclude(self._namespaces.values())
-        for each in _in_finalizing_order(search.find_holders(candidates, wanted)):
-            if not used.has_seen(each):
-                _state.call_finalizer(each)
+def _find_objects(main: Namespace, descriptors: set[int], streams: list[object]) -> tuple[list[object], bool]:
+    """Returns the objects to finalize, in their order, and whether a thread still uses the script's variables."""
+    namespaces = dict(_namespaces(), __main__=main)
+    own = {name: each for name, each in namespaces.items() if each is main or _is_own_module(name, each)}
+    search = Search(own)
+    search.exclude(id(each) for name, each in namespaces.items() if name not in own)
+    in_use = [sys.__stdin__, sys.__stdout__, sys.__stderr__, *streams, *_used_by_threads()]
+    search.find(in_use)
+    is_in_use = search.has_seen(main)
+    search.exclude(map(id, own.values()))
+    variables = [value for namespace in own.values() for value in list(namespace.values())]
+    found = search.find([*variables, *_find_in_heap(descriptors, namespaces, in_use)])
+    objects = sorted(filter(_state.has_finalizer, found), key=lambda each: issubclass(type(each), io.IOBase))
+    return objects, is_in_use
 
 
 class Teardown(types.ModuleType):
@@ -165,7 +167,6 @@ class Teardown(types.ModuleType):
         super().__init__(f"{__name__}_teardown")
         self._objects = objects
         self._namespace = namespace
-        self.survivors: Survivors | None = None
 
     def __del__(self) -> None:
         for each in self._objects:
@@ -176,32 +177,19 @@ class Teardown(types.ModuleType):
                 self._namespace.pop(name, None)
 
 
-def _defines_finalizer(value: object) -> bool:
-    return issubclass(type(value), type) and "__del__" in vars(value)
-
-
 def schedule(main: Namespace, descriptors: set[int]) -> None:
-    """Has the objects of the script and its own modules finalized later. Call it from an exit handler.
+    """Has the objects finalized when the interpreter would release them. Call it from an exit handler.
 
     `descriptors` are those of the files that the script has left open for writing.
     """
-    own = {"__main__": main}
-    others = []
-    for name, namespace in _namespaces():
-        if _is_own_module(name, namespace):
-            own[name] = namespace
-        elif namespace is not main:
-            others.append(namespace)
-    search = Search(own)
-    search.exclude(map(id, others))
-    in_use = [sys.__stdin__, sys.__stdout__, sys.__stderr__, *_used_by_threads()]
-    search.find(in_use)
-    is_in_use = search.has_seen(main)
-    search.exclude(map(id, own.values()))
-    variables = [value for namespace in own.values() for value in list(namespace.values())]
-    # Python releases the exit handlers once they have run, but our list of them keeps their objects alive.
-    found = search.find([*registries.exits, *variables])
-    teardown = Teardown(_in_finalizing_order(found), {} if is_in_use else main)
-    if descriptors or any(_defines_finalizer(each) and _module_of(each) in own for each in found):
-        teardown.survivors = Survivors(descriptors, own, in_use)
+    objects, is_in_use = _find_objects(main, descriptors, [])
+    teardown = Teardown(objects, {} if is_in_use else main)
     sys.modules[teardown.__name__] = teardown
+
+
+def finalize_now(main: Namespace, descriptors: set[int]) -> None:
+    """Takes the place of schedule() in a run that can continue, and may then need its temporary files."""
+    objects, _ = _find_objects(main, descriptors, [sys.stdout, sys.stderr])  # later handlers may print
+    for each in objects:
+        if _module_of(type(each)) != "tempfile":
+            _state.call_finalizer(each)

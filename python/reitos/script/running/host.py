@@ -20,11 +20,19 @@ from reitos.state.common.host import CellInfo, CompilationHooks, Host, Request, 
 from reitos.state.common.notices import Notice
 
 
-class TimerThread:
-    """A Timer with a thread of its own, which the threading module does not list."""
+class OwnLoop(asyncio.SelectorEventLoop):
+    """finalizers.py tells our objects from those of libraries by their class."""
 
-    def __init__(self) -> None:
-        self._loop = asyncio.SelectorEventLoop()
+
+class TimerThread:
+    """A Timer with a thread of its own, which the threading module does not list.
+
+    The thread calls on_closed() and exits if native code has closed its descriptors.
+    """
+
+    def __init__(self, on_closed: Callable[[], None] = lambda: None) -> None:
+        self._on_closed = on_closed
+        self._loop = OwnLoop()
         self._tasks: list[asyncio.Task[None]] = []
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are the script's
         try:
@@ -34,7 +42,10 @@ class TimerThread:
 
     def _run(self) -> None:
         """Runs the loop. state/idling/activity.py recognizes our threads by their outermost function."""
-        self._loop.run_forever()
+        try:
+            self._loop.run_forever()
+        except OSError:  # of the selector; the loop handles those of callbacks
+            self._on_closed()
 
     def call_soon(self, function: Callable[..., object], *args: object) -> None:
         def call() -> None:
@@ -62,8 +73,8 @@ class ScriptHost(Host):
     is_script = True
 
     def __init__(self, namespace: dict[str, Any], show: Callable[[Notice], None],
-                 exit_process: Callable[[], None]) -> None:
-        super().__init__(cast(asyncio.AbstractEventLoop, MainThread()), TimerThread(), exit_process)
+                 exit_process: Callable[[], None], on_closed: Callable[[], None]) -> None:
+        super().__init__(cast(asyncio.AbstractEventLoop, MainThread()), TimerThread(on_closed), exit_process)
         self.execution_count = 1
         self._namespace = namespace
         self._show = show

@@ -59,13 +59,13 @@ from reitos.script.running.signals import HandledSignals
 from reitos.script.running.status import ScriptStatus
 from reitos.script.running.store_process import StoreProcess
 from reitos.script.running.time_limit import TimeLimit
-from reitos.state.common import continue_options, mark, names, native_crashes
+from reitos.state.common import continue_options, departure, descriptor_origins, mark, names, native_crashes
 from reitos.state.common.event import Event
 from reitos.state.common.notices import Notice
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
-from reitos.state.process import ambient, environment, modules, secret_values
+from reitos.state.process import ambient, environment, modules, registries, secret_values
 from reitos.state.pytorch import launcher_calls
 from reitos.wording import losses
 from reitos.wording.messages import message, reason_of
@@ -120,6 +120,7 @@ def _place_of(error: BaseException) -> str:
 class Run:
     """For the main thread, except where noted. The constructor and prepare() raise Refused."""
 
+    @descriptor_origins.opening_for_script()
     def __init__(self, script: source.Script, file: RunFile, data: str, kernel_id: str, control: int,
                  store_options: list[str], interval: str, rank: Rank | None = None,
                  is_forked: bool = False) -> None:
@@ -140,7 +141,10 @@ class Run:
         self._loading = contextlib.ExitStack()  # has the answer of restarts.py
         self._is_restart = False  # nobody has submitted this attempt, so it continues as saved
         self._script, self._file = script, file
-        self._host = ScriptHost(script.become_main(), self._show_notice, self._die_of_sigterm)
+        descriptor_origins.declare(file.fileno())
+        self._has_reported_closing = False
+        self._host = ScriptHost(script.become_main(), self._show_notice, self._die_of_sigterm,
+                                self._on_descriptors_closed)
         self._signals = HandledSignals(self._host.timer)
         self._has_succeeded = False
         self._own_ranks: OwnRanks | None = None
@@ -175,6 +179,7 @@ class Run:
             PROCESS.install(atexit.register, self._finish_objects)  # it runs just before _at_exit()
             secret_values.begin()
             ambient.begin()
+            registries.saves_library_exits = True
 
     @property
     def script(self) -> source.Script:
@@ -195,6 +200,13 @@ class Run:
             lines = losses.lines_of(text)
             text = losses.join([line for line in lines if losses.code_of(line) not in ROUTINE_CODES])
         report(text)
+
+    def _on_descriptors_closed(self) -> None:
+        """Says once that native code has closed them. For any thread."""
+        if not self._has_reported_closing:
+            self._has_reported_closing = True
+            self._signals.abandon()
+            report(message("script-closed-descriptors"))
 
     # ---- starting ----
 
@@ -579,6 +591,8 @@ class Run:
 
     def _before_savepoint(self) -> None:
         keeper = self._keeper
+        if not self._store.is_reachable():
+            raise NotResumable(message("connection-closed-by-code"))
         preload.thaw()
         preload.import_for_saving()
         for stream in sys.stdout, sys.stderr, sys.__stdout__:  # the next process does not print it again
@@ -620,24 +634,38 @@ class Run:
     def _finish_objects(self) -> None:
         """Writes out the files that the script has left open, and has its objects finalized.
 
-        A run that can continue is not finalized, because that could delete temporary files that it needs.
+        A run that can continue is finalized at once, while its undo log still records what the finalizers write.
         """
         keeper = self._keeper
         if keeper.execution is None or keeper.continue_error:  # the script has not run
             return
-        own_files, status_folder = keeper.file_activity.own_files, f"{keeper.files.data}/run-status/"
         left_open = {fd: path for fd, path in events.writable_descriptors()
-                     if path not in own_files and not path.startswith(status_folder)}
+                     if path not in keeper.file_activity.own_files and not departure.is_own_file(path)}
         if not keeper.is_forked:
             events.flush(set(left_open.values()))
+        descriptors = left_open.keys() - {1, 2}
         is_finished = self._has_succeeded and not self.is_ending_early()
-        if is_finished or not self.has_saved():
-            finalizers.schedule(self._host.namespace, left_open.keys() - {1, 2})
+        if is_finished or keeper.is_forked or not self.has_saved():
+            finalizers.schedule(self._host.namespace, descriptors)
+        else:
+            finalizers.finalize_now(self._host.namespace, descriptors)
+
+    def _end_without_store(self) -> None:
+        """Ends a run whose descriptors native code has closed. Its savepoints are left to expire."""
+        self._on_descriptors_closed()
+        if self._has_succeeded and not self.rank:
+            with self._keeper.files.unobserved(), contextlib.suppress(FileNotFoundError):
+                os.unlink(self._file.path)
+        self.status.on_exit(self._has_succeeded)
+        self.ended.emit(self._has_succeeded)
 
     def _at_exit(self) -> None:
         keeper = self._keeper
         self.status.release_streams()
         if keeper.is_forked:
+            return
+        if not self._store.is_reachable():
+            self._end_without_store()
             return
         execution = keeper.execution
         has_savepoint = bool(execution and execution.last_name) or bool(self._file.reserve)

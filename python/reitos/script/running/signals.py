@@ -4,6 +4,7 @@ with code 0, and must not lose its savepoint for that."""
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import signal
 
@@ -30,8 +31,16 @@ class HandledSignals:
         if (fd := signal.set_wakeup_fd(-1)) != self._writer:
             signal.set_wakeup_fd(fd)
 
+    def abandon(self) -> None:
+        """Gives Python a harmless file to write to, after native code has closed the pipe. For any thread.
+
+        Only the main thread could unset the descriptor. F_DUPFD takes its number unless the script has.
+        """
+        with open(os.devnull, "wb") as null:
+            fcntl.fcntl(null, fcntl.F_DUPFD_CLOEXEC, self._writer)
+
     def _read(self) -> None:
-        with contextlib.suppress(BlockingIOError):
+        with contextlib.suppress(OSError):  # it is empty, or native code has closed it
             self._seen.update(os.read(self._reader, 1 << 16))
 
     def is_terminating(self) -> bool:

@@ -47,9 +47,14 @@ class StoreProcess:
         keeper.name_store_loss(message("store-process-ended"))
         keeper.host.timer.call_soon(keeper.host.timer.call_later, POLL_S, self._poll)
 
+    def is_reachable(self) -> bool:
+        """Returns False once native code has closed the control socket, upon which the process exits."""
+        with self._lock:
+            return bool(self._descriptor.ours())
+
     def _poll(self) -> None:
         with self._lock:
-            if self._is_ending or not self._descriptor.ours():  # the script may have closed all descriptors
+            if self._is_ending or not self._descriptor.ours():  # see is_reachable()
                 return
             self._keeper.host.timer.call_later(POLL_S, self._poll)
             try:

@@ -2,6 +2,9 @@
 
 A descriptor is the *host's* if it was open before the user's code ran, or if REITOS has declared it since. It
 is *raw* if Python code has received it as a plain number (reitos_state/raw_descriptors.h). For any thread.
+
+REITOS declares here each descriptor of its own that outlasts a call, as daemon/channel.py's Descriptor does. In a
+script, the program cannot close those with os.close() or os.closerange(): plain Python would not have them.
 """
 
 from __future__ import annotations
@@ -9,14 +12,19 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import resource
 from collections.abc import Iterator
 
 from reitos.patches.patching import Patch
 
-RAW = Patch("os.open, os.dup, os.pipe, os.close, FileIO.fileno and similar functions",
-            "Records which descriptors Python code holds as numbers, because no savepoint restores those.")
+RAW = Patch("os.open, os.dup, os.pipe, os.close, os.closerange, FileIO.fileno and similar functions",
+            "Records which descriptors Python code holds as numbers, because no savepoint restores those. "
+            "Keeps REITOS's own open in a script.")
+
+FIRST_NUMBER = 256  # of a script's lasting descriptors; as in src/cli/runner/script_store.c
 
 _hosts: dict[int, tuple[int, int]] = {}  # the device and inode of each
+_own: dict[int, tuple[int, int]] = {}  # those of them that REITOS has declared
 _raw: dict[int, tuple[int, int, int, str]] = {}
 _shown: dict[int, tuple[int, int]] = {}  # by fileno()
 
@@ -39,15 +47,63 @@ def begin() -> None:
     os.supports_dir_fd.update(supporting)
 
 
+@contextlib.contextmanager
+def opening_for_script() -> Iterator[None]:
+    """Declares the descriptors that are opened meanwhile, and keeps all declared ones open from then on.
+
+    They get high numbers. A program names low ones in dup2(), and gets low ones after native code has closed all.
+    Python's signal handler and the event loop could not check for that before they write.
+    """
+    from reitos import _state
+    limit = min(FIRST_NUMBER, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)
+    placeholders = [os.open("/", os.O_PATH)]
+    while placeholders[-1] < limit:
+        placeholders.append(os.dup(placeholders[0]))
+    earlier = dict(descriptors())
+    try:
+        yield
+    finally:
+        for fd in placeholders:
+            close(fd)
+    for fd in dict(descriptors()).keys() - earlier:
+        declare(fd)
+    _state.keep_descriptors(_own)
+    RAW.replace(os, "closerange", closerange)
+
+
+def closerange(fd_low: int, fd_high: int, /) -> None:
+    """Replaces os.closerange(), because os.close() skips our descriptors."""
+    for fd, _ in descriptors():
+        if fd_low <= fd < fd_high:
+            with contextlib.suppress(OSError):
+                os.close(fd)
+
+
+def move_up(fd: int) -> int:
+    """Returns a descriptor that was opened later under a high number too, if the limit on open files leaves one."""
+    try:
+        moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FIRST_NUMBER)
+    except OSError:
+        return fd
+    os.close(fd)
+    return moved
+
+
 def declare(fd: int) -> None:
     """Records a descriptor that the next process opens again for itself."""
     status = os.fstat(fd)
-    _hosts[fd] = status.st_dev, status.st_ino
+    _hosts[fd] = _own[fd] = status.st_dev, status.st_ino
+
+
+def forget(fd: int) -> None:
+    """Call it before a declared descriptor is closed, because the program may get its number and inode."""
+    _hosts.pop(fd, None)
+    _own.pop(fd, None)
 
 
 def close(fd: int) -> None:
     """Closes one of the host's, whose number the program may get for the same file."""
-    _hosts.pop(fd, None)
+    forget(fd)
     os.close(fd)
 
 

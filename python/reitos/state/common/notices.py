@@ -15,6 +15,7 @@ import traceback
 from typing import Any, NamedTuple
 
 from reitos.patches import patching
+from reitos.state.common import descriptor_origins
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
 from reitos.wording import losses
@@ -99,6 +100,7 @@ class Notices:
     def __init__(self, host: Host, log_fd: int) -> None:
         self._host = host
         self._log_fd = log_fd
+        descriptor_origins.declare(log_fd)
         self.pending: list[Notice] = []
         self.rounds = 0  # how often pending notices have been shown
         self.round_due: Event[[]] = Event()  # they can still be updated
@@ -151,7 +153,8 @@ class Notices:
     def log(self, text: str) -> None:
         """Writes to the kernel's log, because Python's own stderr appears in cells."""
         with contextlib.suppress(OSError):
-            os.write(self._log_fd, f"reitos: {text}\n".encode("utf-8", "backslashreplace"))
+            if descriptor_origins.is_hosts(self._log_fd, os.fstat(self._log_fd)):  # the program may reuse it
+                os.write(self._log_fd, f"reitos: {text}\n".encode("utf-8", "backslashreplace"))
 
     def log_error(self, text: str) -> None:
         """Logs `text` with the exception that is being handled. For any thread."""

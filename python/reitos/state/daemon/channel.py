@@ -34,6 +34,7 @@ class Descriptor:
     def __init__(self, fd):
         self.fd = fd
         self.identity = self.look()
+        descriptor_origins.declare(fd)
 
     def look(self):
         try:
@@ -47,7 +48,7 @@ class Descriptor:
 
     def close(self):
         if self.ours():
-            os.close(self.fd)
+            descriptor_origins.close(self.fd)
         self.identity = None
 
 
@@ -87,7 +88,8 @@ class Channel:
     def __init__(self, path):
         """OSError when nobody listens. The path may be longer than a socket's address."""
         folder = os.open(os.path.dirname(path), os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-        sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        fd = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET).detach()
+        sock = socket.socket(fileno=descriptor_origins.move_up(fd))
         try:
             sock.setblocking(False)
             sock.connect(f"/proc/self/fd/{folder}/{os.path.basename(path)}")
@@ -98,7 +100,6 @@ class Channel:
             os.close(folder)
         self.socket = sock
         self.descriptor = Descriptor(sock.fileno())
-        descriptor_origins.declare(sock.fileno())
 
     def fileno(self):
         return self.descriptor.fd

@@ -19,10 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from reitos import _state
-from reitos.state.common import departure
-from reitos.state.common.descriptor_origins import descriptors
+from reitos.state.common import departure, descriptor_origins
 from reitos.state.daemon import sender
-from reitos.state.daemon.link import Link
 from reitos.state.idling.os_resources import QUIET_DEVICES, Census
 from reitos.state.idling.sockets import TCP_CLOSED, describe_end, is_gpu_socket
 from reitos.state.objects import http_pools, progress_bars, workers
@@ -85,6 +83,8 @@ class ProcessActivity:
         flags = fcntl.fcntl(fd, fcntl.F_GETFL)
         if flags & os.O_ACCMODE == os.O_RDONLY or flags & os.O_PATH or not path.startswith("/"):
             return None
+        if departure.is_own_file(path):  # one of our threads has it open for a moment
+            return None
         if path in flushed or QUIET_DEVICES.fullmatch(path) or QUIET_FILES.fullmatch(path):
             return None
         return f"file open for writing: {path}"
@@ -109,15 +109,14 @@ class ProcessActivity:
 
 
 class Activity(ProcessActivity):
-    """Create it before the notebook runs: the descriptors that are open by then are the kernel's own."""
+    """What would end with a kernel."""
 
-    def __init__(self, app: Any, loop: asyncio.AbstractEventLoop, link: Link) -> None:
+    def __init__(self, app: Any, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(app.shell.user_ns)
-        self.app, self.shell, self.kernel, self.loop, self.link = app, app.shell, app.kernel, loop, link
+        self.app, self.shell, self.kernel, self.loop = app, app.shell, app.kernel, loop
         self.mark = f"REITOS_KERNEL_ID={os.environ.get('REITOS_KERNEL_ID', '')}".encode()
-        self.own = {fd: (st.st_dev, st.st_ino) for fd, st in descriptors()}
+        # IPython's thread opens a journal whenever it records a cell, which can be slow on a busy disk.
         departure.own_prefixes.append(os.path.realpath(self.shell.history_manager.hist_file))
-        self.reclaim_file: int | None = None  # that reclaim.py is writing
         self.threads_seen: list[threading.Thread] = []
         self.running_in_threads: list[str] = []
 
@@ -133,13 +132,10 @@ class Activity(ProcessActivity):
 
     def files(self, flushed: set[str]) -> list[str]:
         """Describes the descriptors that lead out of the process, and what even a migration must not end."""
-        # IPython's thread opens a journal whenever it records a cell, which can be slow on a busy disk.
-        history = os.path.realpath(self.shell.history_manager.hist_file)
-        flushed = flushed | {history + suffix for suffix in ("", "-journal", "-wal", "-shm")}
         found = {each.fd or each.what: each.what for each in Census(()).find_unclaimed() if each.is_vital}
         pooled = functools.cache(http_pools.idle_descriptors)
-        for fd, st in descriptors():
-            if self.own.get(fd) == (st.st_dev, st.st_ino) or fd == self.reclaim_file:
+        for fd, st in descriptor_origins.descriptors():
+            if descriptor_origins.is_hosts(fd, st):
                 continue
             with contextlib.suppress(OSError):
                 is_socket = stat.S_ISSOCK(st.st_mode)
@@ -149,9 +145,6 @@ class Activity(ProcessActivity):
         return list(dict.fromkeys(found.values()))[:SHOWN_MAX]
 
     def connection(self, fd: int) -> str | None:
-        channel = self.link.channel
-        if channel is not None and fd == channel.fileno():
-            return None
         with socket.socket(fileno=os.dup(fd)) as s:
             ends = [describe_end(s.getsockname), describe_end(s.getpeername)]
             if s.family == socket.AF_UNIX:

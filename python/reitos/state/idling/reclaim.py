@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from reitos import _state
-from reitos.state.common import host_memory
+from reitos.state.common import descriptor_origins, host_memory
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.link import Link
@@ -203,7 +203,8 @@ class Reclaimer:
     async def move_to_file(self, folder: str, start: int, end: int, file_backed: bool) -> int:
         """Returns the bytes that were moved: fewer than all if something is writing to them."""
         with tempfile.TemporaryFile(dir=folder, buffering=0) as f:
-            fd = self._activity.reclaim_file = f.fileno()
+            fd = f.fileno()
+            descriptor_origins.declare(fd)
             try:
                 for at in range(start, end, STEP_BYTES):
                     step = at, min(STEP_BYTES, end - at)
@@ -212,5 +213,5 @@ class Reclaimer:
                                                             at - start, file_backed):
                         return at - start
             finally:
-                self._activity.reclaim_file = None
+                descriptor_origins.forget(fd)
         return end - start

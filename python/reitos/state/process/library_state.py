@@ -23,7 +23,7 @@ from reitos.state.common.errors import capture_setting
 from reitos.state.common.former_value import FORGOTTEN, FormerValue
 from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals, own_modules
 from reitos.state.common.restored import abridged
-from reitos.state.process import baseline, caches, credentials
+from reitos.state.process import baseline, caches, credentials, registries
 from reitos.state.process.baseline import ATTRIBUTES, DICT, SET, SLOTS, Change, Items
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -266,6 +266,9 @@ def adapter_entries() -> Iterator[tuple[str, Entry]]:
         entry = entry_name(caches.STATE, package, name)
         if (value := capture_setting(entry, read)) is not None:
             yield entry, (package, "", "call", restore, value)
+    for key, handler in registries.library_exits.copy().items():
+        restore = functools.partial(registries.restore_library_exit, key)
+        yield entry_name(caches.DERIVED, "atexit", f"handler_{key}"), ("atexit", "", "call", restore, handler)
 
 
 def is_abandoned(change: Change) -> bool:

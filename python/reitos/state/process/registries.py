@@ -10,6 +10,7 @@ import functools
 import importlib
 import os
 import sys
+import time
 
 from reitos.patches.patching import Patch
 from reitos.state.common.errors import capture_setting
@@ -20,7 +21,8 @@ DIALECT = ("delimiter", "doublequote", "escapechar", "lineterminator", "quotecha
            "skipinitialspace", "strict")
 
 EXITS = Patch("atexit.register, unregister",
-              "Records the exit handlers that cells add, which Python does not reveal.")
+              "Records the exit handlers that cells add, and those of a script's libraries,"
+              " which Python does not reveal.")
 
 
 def module_of(v):
@@ -81,6 +83,16 @@ def file_types():
 
 exits = []  # (function, arguments, named ones) that cells have given to atexit.register(); Python tells of none
 
+# The same for the calls of a script's libraries, by their time. library_state.py saves each one if it can.
+library_exits = {}
+saves_library_exits = False
+
+
+def is_importing(caller):
+    while caller is not None and not caller.f_code.co_filename.startswith("<frozen importlib"):
+        caller = caller.f_back
+    return caller is not None
+
 
 def is_lost_with_process(caller):
     """Whether it is the user's code, and not part of an import, which a new process repeats."""
@@ -89,9 +101,43 @@ def is_lost_with_process(caller):
         return True
     if not isinstance(name, str) or not baseline.state.is_users(name):
         return False
-    while caller is not None and not caller.f_code.co_filename.startswith("<frozen importlib"):
-        caller = caller.f_back
-    return caller is None
+    return not is_importing(caller)
+
+
+def is_library_call(caller):
+    """Whether a library registers a handler outside an import. Python's own modules do so again when needed."""
+    package = str(caller.f_globals.get("__name__")).partition(".")[0]
+    if not saves_library_exits or package == "reitos" or package in sys.stdlib_module_names:
+        return False
+    return not is_importing(caller)
+
+
+def run_library_exit(key):
+    if entry := library_exits.pop(key, None):
+        f, args, named = entry
+        f(*args, **named)
+
+
+def restore_library_exit(key, entry):
+    """Registers a saved handler, or withdraws it if `entry` is None."""
+    library_exits.pop(key, None)
+    if entry and not (is_bare(entry) and find_library_exits(entry[0])):  # a restored object may register it
+        library_exits[key] = entry
+        atexit.register(run_library_exit, key)
+
+
+def is_bare(entry):
+    """Only calls without arguments are compared, because comparing those could run any code."""
+    return not entry[1] and not entry[2]
+
+
+def find_library_exits(f):
+    return [key for key, entry in library_exits.copy().items() if entry[0] == f]
+
+
+def forget_library_exits(f):
+    for key in find_library_exits(f):
+        library_exits.pop(key, None)
 
 
 def begin():
@@ -105,12 +151,17 @@ def begin():
         with EXITS.recording():
             if is_lost_with_process(sys._getframe(1)):
                 exits.append((f, args, named))
+            elif is_library_call(sys._getframe(1)):
+                if is_bare((f, args, named)):  # a library that starts afresh replaces its restored handler
+                    forget_library_exits(f)
+                library_exits[time.time_ns()] = f, args, named
         return register(f, *args, **named)
 
     @functools.wraps(unregister)
     def forgotten(f, /):
         with EXITS.recording():
             exits[:] = [e for e in exits if e[0] != f]
+            forget_library_exits(f)
         return unregister(f)
 
     EXITS.replace(atexit, "register", noted)
