@@ -355,6 +355,8 @@ static int failed(struct dec *d)
     PyObject *type, *value, *trace;
     PyErr_Fetch(&type, &value, &trace);
     PyErr_NormalizeException(&type, &value, &trace);
+    if (trace) /* a rehearsal looks where the exception has come from */
+        PyException_SetTraceback(value, trace);
     PyObject *text = PyObject_CallMethod(d->ctx, "reason", "(O)", value);
     for (uint32_t i = 0; text && i < state_image_segs(d->img); i++) {
         struct dseg *s = &d->segs[i];

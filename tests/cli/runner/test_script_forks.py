@@ -184,6 +184,17 @@ def test_fork_takes_a_new_rate_and_leaves_the_original(project):
     project.assert_outputs("a")
 
 
+@pytest.mark.extended
+def test_set_up_of_a_fork_writes_an_hdf5_file(project):
+    [libraries] = (REPO / "build/venv-objects/lib").glob("*/site-packages")
+    project.env["PYTHONPATH"] += f":{libraries}"
+    project.use(loop("print(step)", before="import h5py\nos.makedirs(args.out)\n"
+                     "with h5py.File(f'{args.out}/rate.h5', 'w') as file: file['lr'] = args.lr\ndel file",
+                     after="print(h5py.File(f'{args.out}/rate.h5')['lr'][()])"))
+    project.train("a", 0.5, kill=3)
+    assert project.fork("--apply").out.split() == ["3", "4", "5", "0.25"]
+
+
 def test_fork_before_the_first_savepoint_says_so(project):
     project.train("a", 0.5, kill=0)
     assert "it has no savepoint" in project.fork(rc=2).err

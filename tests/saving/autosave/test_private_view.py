@@ -32,6 +32,7 @@ CALLS = {
     "hard_link": "os.link('link', 'hard'), open('hard', 'a').write('!'), open('hard').read()",
     "inode": "[entry.inode() == os.lstat(entry).st_ino for entry in os.scandir()]",
     "folder_as_bytes": "os.mkdir('made'), os.chdir('made'), os.getcwdb() == os.fsencode(os.getcwd())",
+    "link_as_bytes": "os.readlink(b'link'), os.readlink('link')",
     "pathconf": "os.pathconf('new', 'PC_NAME_MAX')",
     "lchown": "os.lchown('new', -1, -1), os.lchown('link', -1, -1), os.readlink('link')",
     "mknod": "os.mknod('node'), sorted(os.listdir())",

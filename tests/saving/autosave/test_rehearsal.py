@@ -262,6 +262,7 @@ def test_a_savepoint_that_fails_to_load_withdraws_the_pass(passed):
 @pytest.mark.parametrize("code", [
     "socket.socket(socket.AF_UNIX).connect('own.sock')",
     "raise RuntimeError('No CUDA GPUs are available')",
+    "type('Config', (), {'has': os.access})().has('.', 0)",  # only the sandbox's becomes a method
     *(pytest.param(code, marks=pytest.mark.extended)
       for code in ("open('rotated')", "assert os.path.exists('rotated')", "raise MemoryError", "os._exit(1)")),
 ])

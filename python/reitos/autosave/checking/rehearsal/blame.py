@@ -5,6 +5,7 @@ A wrong "failed" withdraws a good offer, so any doubt makes a rehearsal inconclu
 - the loading code has reached outside the process: for the network, a program, a lock or a file, which the run
   may have changed since. It may catch the sandbox's error and raise any other. Two things do not count: the
   import of an installed module that succeeds, and our own reopening of files, whose errors name the path;
+- an error has passed through a function that only the sandbox has, which may be at fault itself;
 - a module has been edited since the run began;
 - an error mentions something outside, which is all that shows of a failure in native code;
 - the run has a GPU, other ranks or a foreign kernel, and the error is not a plain mistake in Python code.
@@ -24,6 +25,7 @@ from typing import Any
 
 from reitos.autosave.checking.rehearsal.job import Job
 from reitos.patches.patching import Patch
+from reitos.state.objects.load import Context
 from reitos.wording.messages import message
 
 OUTSIDE_EVENTS = {"socket.connect", "socket.bind", "socket.getaddrinfo", "socket.gethostbyname", "os.kill",
@@ -31,8 +33,8 @@ OUTSIDE_EVENTS = {"socket.connect", "socket.bind", "socket.getaddrinfo", "socket
                   "sqlite3.connect", "builtins.input"}
 FILE_EVENTS = {"open", "os.listdir", "os.scandir"}
 INSTALLED_FILE = re.compile(r"-packages(/|$)|/lib/python|^/(proc|sys|usr|etc)/|\.pyc?$")
-WRAPPERS = ("reitos.autosave.files.views.", "reitos.autosave.sandbox.", __name__,
-            "reitos.patches.")
+SANDBOX = "reitos.autosave.files.views.", "reitos.autosave.sandbox.", "reitos.isolation."
+WRAPPERS = *SANDBOX, __name__, "reitos.patches."
 # These match the errors of Python and of libraries, for which there are no codes.
 OUTSIDE_WORDS = re.compile(
     r"/|errno|os ?error|ioerror|unsaveable|permi|denied|read-?only|\bfile|director|changed|\block|busy|in use"
@@ -44,7 +46,7 @@ SHARES = re.compile("shares objects with")  # DEC_SHARES_WITH in reitos_state/de
 MISTAKES = {"TypeError", "AttributeError", "RecursionError"}
 ABSENT_PART = re.compile("NoneType|module|Shell|Kernel")  # a lone rank's process groups are None, for example
 
-CONTACTS = Patch("An audit hook, os.system, os.stat",
+CONTACTS = Patch("An audit hook, os.system, os.stat, the loader's Context.reason",
                  "Only in a rehearsal: notes whether loading depends on anything outside the process.")
 
 
@@ -85,6 +87,7 @@ class Blame:
         """Surrounds the load. The sandbox's os.system() and os.stat() raise no audit events by themselves."""
         CONTACTS.observe(os, "system", before=lambda *args, **named: self._audit("os.system", args))
         CONTACTS.observe(os, "stat", before=lambda path, **named: self._audit("open", (path,)))
+        CONTACTS.observe(Context, "reason", before=self._note_error)
         self._is_watching = True
         try:
             yield
@@ -101,6 +104,13 @@ class Blame:
         elif event in FILE_EVENTS and threading.current_thread() is threading.main_thread():
             if not isinstance(args[0], int) and not INSTALLED_FILE.search(str(args[0])):
                 self._note_contact(is_file=True)
+
+    def _note_error(self, context: Context, error: BaseException | None) -> None:
+        """Takes the exception that has kept a variable from loading. A library may have replaced another."""
+        while error is not None:
+            for frame, _ in traceback.walk_tb(error.__traceback__):
+                self._has_contact |= _module_of(frame).startswith(SANDBOX)
+            error = error.__context__
 
     def _note_contact(self, is_file: bool) -> None:
         stack = [frame for frame, _ in traceback.walk_stack(sys._getframe())]

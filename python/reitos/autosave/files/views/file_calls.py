@@ -118,6 +118,7 @@ class FileCalls:
         """Returns a wrapper for a function whose argument `index` is a path.
 
         It calls handle(path in the view, call, *other arguments), where call(real path) calls the function.
+        A function that was given bytes gets bytes: h5py accepts no other, and readlink() answers in kind.
         """
         @functools.wraps(plain)
         def wrapper(*args: Any, **named: Any) -> Any:
@@ -133,7 +134,9 @@ class FileCalls:
                 path = self._locate(args[index], follows_link, named.get("dir_fd"))
                 if path is None:
                     return plain(*args, **named)
-                return handle(path, lambda real: plain(*args[:index], real, *rest, **named), *rest, **named)
+                spell = os.fsencode if isinstance(os.fspath(args[index]), bytes) else os.fsdecode
+                return handle(path, lambda real: plain(*args[:index], spell(real), *rest, **named),
+                              *rest, **named)
         return wrapper
 
     def translated(self, plain: Function, translate: Callable[[str], str]) -> Function:
