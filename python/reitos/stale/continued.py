@@ -35,6 +35,7 @@ def join_continued(cells: list[Cell], versions: dict[int, dict[str, Any]]) -> li
         return bool(first.source == second.source)
 
     joined: list[Run] = []
+    latest: dict[str, Run] = {}  # the last attempt that has left a version, by the key of its run
     commands: dict[str, list[markers.Marker]] = {}  # by the key of their run, including killed attempts
     for cell in cells:
         if history.was_refused(versions[cell.version].get("cell", {})):
@@ -44,15 +45,25 @@ def join_continued(cells: list[Cell], versions: dict[int, dict[str, Any]]) -> li
         if own and own.verb == markers.CONTINUE and own.run:
             commands.setdefault(own.run, []).append(own)
         marker = markers.read(versions[joined[-1].cell.version]) if joined else None
-        if marker and marker.verb == markers.CONTINUE and joined[-1].cell.count == cell.count:
+        key = None if own else versions[cell.version].get("execution")
+        first = None
+        if key:
+            # An attempt that continues after a kill may have no marker of its own.
+            run.commands = list(commands.get(key, ()))
+            first = latest.get(key)
+            latest[key] = run
+        # Earlier releases did not store the key.
+        if not first and marker and marker.verb == markers.CONTINUE and joined[-1].cell.count == cell.count:
             run.commands = list(commands.get(marker.run, [marker]))
             first = next((each for each in joined
                           if any(marker.savepoint in span for span in each.spans)), None)
             # A run that was killed has no version, and its span is then that of an unrelated cell.
-            if first and (first.cell.status == "error" or is_same_cell(first.cell, cell)):
-                joined.remove(first)
-                run.spans += first.spans
-                cell.writes, cell.changed = cell.writes | first.cell.writes, cell.changed | first.cell.changed
+            if first and first.cell.status != "error" and not is_same_cell(first.cell, cell):
+                first = None
+        if first and first in joined:
+            joined.remove(first)
+            run.spans += first.spans
+            cell.writes, cell.changed = cell.writes | first.cell.writes, cell.changed | first.cell.changed
         joined.append(run)
     return joined
 

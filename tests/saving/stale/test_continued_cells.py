@@ -1,12 +1,15 @@
 """A cell that was continued is as fresh as one that ran through."""
 
+import itertools
 import json
 import re
 from contextlib import closing
 
 import pytest
+from jupyter_ws import Result
 from long_cells import CUES, LongCellNotebook, start_daemon
 from stale_editor import Editor
+from variations import quick_and_extended
 from waiting import code_setting_timers
 
 COALESCE = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
@@ -135,3 +138,45 @@ def test_plan_that_was_shown_first_and_a_kill_change_nothing(failed):
     failed.notebook.kill(pid)
     finish(failed)
     assert (failed.causes(), failed.ask()["run"]) == ({}, [])
+
+
+# Stop n comes in iteration 4n + 2. A "kill" has no savepoint of its own attempt, and a "saved-kill" has one.
+STOPS = {
+    "pause": "if i == {i} and cues.first_time('pause{i}'): cues.pause_now()",
+    "kill": "kill_if(i == {i}, 'kill{i}')",
+    "saved-kill": "save_if(i == {i} - 2, 'save{i}'); kill_if(i == {i}, 'kill{i}')",
+    "interrupt": "save_if(i == {i} - 2, 'save{i}'); "
+                 "signal.raise_signal(signal.SIGINT if i == {i} and cues.first_time('interrupt{i}') else 0)",
+    "error": "save_if(i == {i} - 2, 'save{i}'); assert i != {i} or not cues.first_time('error{i}')",
+}
+SEQUENCES = [" ".join(each) for each in itertools.product(STOPS, repeat=2) if each[0] != "kill"]
+SEQUENCES += ["pause saved-kill pause saved-kill", "saved-kill pause kill pause", "error saved-kill saved-kill"]
+# The client sends no cell IDs, and the user looks at a variable after each stop.
+SEQUENCES += ["pause saved-kill, by hand", "saved-kill pause kill, by hand"]
+
+
+@pytest.mark.parametrize("case", quick_and_extended(SEQUENCES, quick=["pause saved-kill"]))
+def test_stops_and_continuations_leave_an_unedited_cell_fresh(prepared, case):
+    stops, _, by_hand = case.partition(", ")
+    lines = [STOPS[stop].format(i=4 * number + 2) for number, stop in enumerate(stops.split())]
+    source = "\n    ".join(["for i in range(20):", "weight += random.random(); seen.append(i)", *lines])
+    prepared.add("import autosave_cues as cues, signal\nseen = []")
+    cell = {"id": f"{prepared.prefix}6", "source": source}
+    prepared.cells.append(cell)
+    metadata = {} if by_hand else {"cellId": cell["id"]}
+    client = prepared.notebook.c
+    result = client.execute(source, cell_id=metadata.get("cellId"))
+    for _ in lines:
+        assert result.status != "ok"
+        if by_hand:
+            prepared.notebook.run("print(len(seen))")
+        content = {"code": "%reitos continue", "silent": False, "store_history": True, "allow_stdin": False}
+        request = client.request("execute_request", content, metadata={**metadata, "reitos_source": source})
+        result = Result(client.collect(request))
+    assert result.status == "ok", result.text
+    cell["execution_count"] = result.reply["execution_count"]
+    prepared.add("assert seen == list(range(20)) and weight")
+    assert (prepared.causes(), prepared.ask()["run"]) == ({}, [])
+    prepared.cell(5)["source"] += "\nseen = [0]"
+    prepared.run(5)
+    assert prepared.causes().keys() == {6, 7}

@@ -188,6 +188,34 @@ print("finished", rounds > 0)`);
   await lab.indicator(/^Continued: (?!being compared)/).waitFor();
 });
 
+test('a cell that was paused, continued, killed and continued is not stale', async () => {
+  const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
+  const { id, pid } = kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb');
+  const awaitSavepoint = isContinued => until('a savepoint', async () => {
+    const { versions } = await daemon.api('GET', `reitos/api/kernels/${id}/versions`);
+    return versions.some(({ autosave, summary }) =>
+      summary.includes('"converged"') && autosave?.resumable && Boolean(autosave.continued_from) === isContinued);
+  });
+  const offer = lab.cell(2).locator('.reitos-Unfinished');
+  await lab.run(0, 'import os, time\nx, steps = 1, []');
+  await lab.run(1);
+  await lab.run(2, 'while not os.path.exists("converged"):\n  steps.append(x)\n  time.sleep(0.01)\nprint("done")');
+  await awaitSavepoint(false);
+  await page.locator('[data-command="reitos:pause"]').click();
+  await press(offer, 'Continue');
+  await offer.waitFor({ state: 'detached' });
+  await awaitSavepoint(true);
+  process.kill(pid, 'SIGKILL');
+  await offer.waitFor();
+  touch('converged');
+  await press(offer, 'Continue');
+  await lab.output(2, 'done').waitFor();
+  await lab.cell(2).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
+  await lab.edit(1, 'y = x + 2');  // its mark shows that the marks are up to date
+  await lab.cell(1).and(page.locator('[data-reitos-stale*="edited"]')).waitFor();
+  assert.equal(await lab.cell(2).getAttribute('data-reitos-stale'), null);
+});
+
 test('a notice shows two lines, and the rest on request', async () => {
   await lab.recoverFrom(() => lab.run(2, `os.kill(os.getpid(), 9)  # ${MARKUP} $a$ $b$\nprint("second line")`));
   await lab.run(1);
