@@ -37,7 +37,7 @@ components:
         divergence: {type: string, nullable: true, description: "why its loss counts as diverged"}
         position: {type: string, nullable: true, description: "such as epoch=3 step=120"}
         last_line: {type: string, nullable: true, description: "of its output"}
-        loss: {type: object, nullable: true, description: "{name, value} of its last savepoint; value is a number, or the string nan, inf or -inf"}
+        loss: {type: object, nullable: true, description: "{name, value} at its last savepoint, or at its end once its code has finished; value is a number, or the string nan, inf or -inf"}
         protection: {type: object, nullable: true, description: "its verdict: {state, code}"}
         verification: {type: object, nullable: true, description: "whether the steps that it repeated after continuing match: {state, code, text, steps, stopped}, the worst of its ranks; state is pending, verified, close, differs or not-verified; null unless it has continued"}
         active_at: {type: string, format: date-time, nullable: true, description: "when it last saved or reported"}

@@ -37,6 +37,7 @@ class CellStatus:
                            "command": launch_command.describe(origin)}
         keeper.autosave.cell_started.subscribe(self._on_cell_start)
         keeper.autosave.cell_ending.subscribe(self._on_cell_end)
+        keeper.final_save.cell_stopped.subscribe(self._on_stop)
 
     def _follow(self) -> Publisher | None:
         """Returns the publisher, which it creates if a cell is running. For any thread."""
@@ -97,6 +98,12 @@ class CellStatus:
         if publisher is not None:
             publisher.tick()
 
+    def _on_stop(self) -> None:
+        """Publishes an orderly stop, in which the process may exit inside its cell. For any thread."""
+        publisher = self._publisher
+        if publisher is not None and self._cell is not None:
+            publisher.end("interrupted")
+
     def _on_cell_end(self, error: BaseException | None) -> None:
         with self._lock:
             cell = self._cell
@@ -123,7 +130,8 @@ class CellStatus:
         elif error is not None:
             publisher.publish()
         else:
-            publisher.publish(position=None)
+            publisher.note_completion()
+            publisher.publish()
         publisher.cell = None
         if was_followed:
             publisher.remove_expired()

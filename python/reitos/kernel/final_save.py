@@ -75,6 +75,7 @@ class FinalSave:
         self.terms = StopTerms(host.is_script)
         self._sigterm_deadline: float | None = None
         self.finished: Event[[]] = Event()  # between cells, on the kernel's loop
+        self.cell_stopped: Event[[]] = Event()  # a running cell has had its last chance to save; on any thread
         self.ignores_repeats = host.is_script  # of SIGTERM; see termination.h
 
     def _seconds_after_sigterm(self) -> float:
@@ -185,6 +186,7 @@ class FinalSave:
         and no `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
         def exit_when_sent() -> None:
             sender.wait(deadline)
+            self.cell_stopped.emit()
             exit_process()
 
         sender.write_deferred()  # the store's process may be killed before another savepoint is complete
@@ -201,6 +203,7 @@ class FinalSave:
         else:
             await self._await_cell(patience, deadline)
         await _wait_until(lambda: not (cell and cell.saving), deadline)
+        self.cell_stopped.emit()
 
     async def _save_finished_cells(self, deadline: float) -> None:
         self._saver.state.stop()

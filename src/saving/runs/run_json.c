@@ -193,8 +193,10 @@ static void add_progress(json_t *row, const struct run *run)
         set_text(row, "last_line", json_get_str(h->state.status, "last_line", NULL));
     else
         set_text(row, "last_line", find_progress(h, "last_line", "output"));
-    const json_t *loss = json_object_get(h->saves.savepoint.autosave, "loss");
-    json_object_set_new(row, "loss", describe_loss(loss));
+    const json_t *progress = h->saves.savepoint.autosave;
+    if (is_finished || !run_saves_is_unfinished(h)) /* the code has run on past that savepoint */
+        progress = h->state.status;
+    json_object_set_new(row, "loss", describe_loss(json_object_get(progress, "loss")));
     json_object_set_new(row, "forked_from", describe_fork(h));
     json_object_set_new(row, "protection", describe_protection(h));
     json_object_set_new(row, "verification", run_verification_describe(run));

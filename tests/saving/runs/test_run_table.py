@@ -6,16 +6,19 @@ import signal
 import socket
 import sqlite3
 import subprocess
+import textwrap
 import unicodedata
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from cli import PYTHON, Cli, code
+from live_notebook import has_exited
 from long_cells import CUES, LongCellNotebook, install_cues, start_daemon
 from meta_records import records
 from run_status import await_status, read_all
 from s3_server import client_env
+from variations import quick_and_extended
 from waiting import DEADLINE, wait_until
 
 KILLED = -signal.SIGKILL
@@ -357,3 +360,63 @@ def test_a_cell_that_is_killed_before_its_first_savepoint(cli, is_server_killed)
         assert (row["state"], row["unfinished"]) == ("killed", False)
         notebook.run("later = 1")
         wait_until(lambda: states(cli) == {"a.ipynb": "idle"}, "the next cell to end that state")
+
+
+FALLING = """for epoch in range(8):
+    loss = 1 / (epoch + 1)
+    save_if(epoch == 1)
+"""
+FINAL_LOSSES = {
+    "global": (f"loss = None\n{FALLING}", 0.125),
+    "local": (f"def train():\n{textwrap.indent(FALLING, '    ')}train()\nloss = 7.0", None),
+    "key": (FALLING.replace("loss = 1 / (epoch + 1)", "out = {'loss': 1 / (epoch + 1)}; out['loss']"), 0.125),
+    "validated": (f"{FALLING}for batch in range(2):\n    loss = 7.0", None),
+}
+
+
+@pytest.mark.parametrize("case", quick_and_extended(FINAL_LOSSES, quick=["global", "local"]))
+def test_a_finished_script_has_its_last_loss_or_none(cli, case):
+    source, expected = FINAL_LOSSES[case]
+    (cli.work / "train.py").write_text(f"{CUES}\n{source}")
+    cli("run", "train.py", "--resume")
+    settle(cli)
+    for row in rows(cli)["train.py"], cli.json("runs", "show", "train.py"):
+        assert (row["state"], row["position"]) == ("finished", None)
+        assert row["loss"] == (expected and {"name": "loss", "value": expected})
+
+
+def test_a_batch_notebook_keeps_its_last_loss_during_later_cells(cli):
+    cells = [{"id": f"c{n}", "cell_type": "code", "metadata": {}, "source": source, "outputs": [],
+              "execution_count": None} for n, source in enumerate([CUES, FALLING, "loss = 7.0"])]
+    (cli.work / "a.ipynb").write_text(json.dumps({"cells": cells, "metadata": {}, "nbformat": 4,
+                                                  "nbformat_minor": 5}))
+    cli("run", "a.ipynb", "--resume", "-o", "out.ipynb")
+    [row] = rows(cli).values()
+    assert (row["state"], row["position"], row["loss"]) == ("finished", None, {"name": "loss", "value": 0.125})
+
+
+def press_ctrl_c(daemon):
+    os.killpg(daemon.pid, signal.SIGINT)  # as a terminal does
+    assert daemon.process.wait(DEADLINE) == 0
+
+
+STOPS = {"ctrl-c": press_ctrl_c, "sigterm": lambda daemon: daemon.stop(),
+         "kernel": lambda daemon: os.kill(read_all(Path(daemon.data))[0]["pid"], signal.SIGTERM)}
+
+
+@pytest.mark.parametrize("stop", quick_and_extended(STOPS, quick=["ctrl-c"]))
+def test_a_cell_that_finishes_and_one_that_is_stopped_in_order(cli, stop):
+    with closing(start_daemon(under=["setsid"])) as daemon:
+        cli.env["REITOS_DATA"] = daemon.data
+        notebook = LongCellNotebook(daemon, "folder")
+        notebook.run(FALLING)
+        notebook.calm()
+        row = rows(cli)["a.ipynb"]
+        assert (row["position"], row["loss"]) == (None, {"name": "loss", "value": 0.125})
+
+        notebook.c.execute_async(ENDLESS)
+        pid = await_status(Path(daemon.data), lambda status: status.get("saved_at"), state="running")["pid"]
+        STOPS[stop](daemon)
+        wait_until(lambda: has_exited(pid) and states(cli) != {"a.ipynb": "running"}, "the kernel to end")
+        row = rows(cli)["a.ipynb"]
+        assert (row["state"], row["unfinished"]) == ("interrupted", True)

@@ -1,4 +1,4 @@
-"""Finds the training loss at a savepoint, for the plot of a run's timeline.
+"""Finds the training loss at a savepoint, for the plot of a run's timeline, and at the run's end.
 
 A library's trainer names its own. Otherwise the running code is searched, from the innermost function outwards,
 for a variable, attribute or key with a usual name. The first name that has a value stays for the whole run:
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import itertools
 import math
 import re
 from typing import Any, NamedTuple
@@ -79,8 +80,8 @@ def _partial_sums(level: Level) -> set[str]:
     return {text.rpartition(".")[2] for text in partial}
 
 
-def _look_up(level: Level, candidate: Candidate) -> object:
-    holder: Any = frame_reader.value_of(level.frame, candidate.variable)
+def _look_up(holder: Any, candidate: Candidate) -> object:
+    """Returns the loss, given the value of the candidate's variable."""
     if candidate.variable == candidate.name:
         return holder
     if is_a(holder, dict):
@@ -103,7 +104,7 @@ def _of_code(level: Level) -> list[tuple[str, object]]:
     if not candidates:
         return []
     partial = _partial_sums(level)
-    return [(each.name, _look_up(level, each)) for each in candidates
+    return [(each.name, _look_up(frame_reader.value_of(level.frame, each.variable), each)) for each in candidates
             if each.name not in partial and each.variable not in ambient.excluded]
 
 
@@ -141,6 +142,13 @@ def _named_values(levels: list[Level]) -> list[tuple[str, object]]:
     return found
 
 
+def _describe(name: str, value: object) -> dict[str, Any] | None:
+    number = scalars.read(value)
+    if number is None:
+        return None
+    return {"name": name, "value": number if math.isfinite(number) else str(number)}
+
+
 def find(levels: list[Level], chosen: str, must_be_fresh: bool = False) -> dict[str, Any] | None:
     """Returns the field `loss` of a savepoint's record, or None. `chosen` is the name of the earlier ones.
 
@@ -152,7 +160,28 @@ def find(levels: list[Level], chosen: str, must_be_fresh: bool = False) -> dict[
     for name, value in sorted(values, key=lambda each: _rank(each[0]) or 0):
         if chosen and name != chosen:
             continue
-        number = scalars.read(value)
-        if number is not None:
-            return {"name": name, "value": number if math.isfinite(number) else str(number)}
+        if found := _describe(name, value):
+            return found
+    return None
+
+
+def _is_left_by_one_loop(body: Body, variable: str) -> bool:
+    """Returns whether a loop assigns the variable, and no later code does, as a validation may."""
+    stores = [path for path in body.paths
+              if isinstance(path[-1], ast.Name) and path[-1].id == variable and type(path[-1].ctx) is ast.Store]
+    stores.sort(key=lambda path: vars(path[-1])["lineno"])
+    loops = [tuple(node for node in path if isinstance(node, (ast.For, ast.While))) for path in stores]
+    return len(set(itertools.dropwhile(lambda around: not around, loops))) == 1
+
+
+def find_final(body: Body, namespace: dict[str, Any], chosen: str) -> dict[str, Any] | None:
+    """Returns the loss that the finished code of a cell or script has left in a global variable, or None.
+
+    That of a function or a trainer has gone with its frame. Holding the frame would keep its objects alive.
+    """
+    for each in _candidates(body):
+        if each.name != chosen or each.variable in ambient.excluded:
+            continue
+        if _is_left_by_one_loop(body, each.variable):
+            return _describe(chosen, _look_up(namespace.get(each.variable), each))
     return None

@@ -302,13 +302,24 @@ class Publisher:
             self._record["error"] = progress.last_line_in(text.partition("\n")[0]) or None
             self._note_position(live_counters.of_traceback(error.__traceback__))
 
+    def note_completion(self) -> None:
+        """Replaces the samples of code that has run to its end, which would pass for its last values."""
+        self._record["position"] = None
+        cell = self.cell
+        if cell is None or cell.code.root is None or not cell.execution.loss_name:
+            return  # a batch notebook keeps the loss of its training
+        self._record["loss"] = None
+        with self._guarded():
+            from reitos.autosave.frames import loss
+            self._record["loss"] = loss.find_final(cell.code.root, cell.namespace, cell.execution.loss_name)
+
     def end(self, state: str) -> None:
         """Publishes the last status of this attempt. Later calls do nothing."""
         if not self.is_active:
             return
         self._sample(is_last=True)
-        if state == "finished":  # the last sample would pass for the place where it has ended
-            self._record["position"] = None
+        if state == "finished":
+            self.note_completion()
         self._record["stall"] = None
         if state == "paused":
             self.pause.confirm()

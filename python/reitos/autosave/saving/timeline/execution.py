@@ -171,7 +171,7 @@ class Execution:
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
         self._loss: dict[str, Any] | None = None  # at that boundary
         self.divergence: str | None = None  # a clause, for as long as its loss has diverged
-        self._loss_name = ""  # the same for all its savepoints
+        self.loss_name = ""  # the same for all its savepoints
         self.last_taken: tuple[float, dict[str, Any]] | None = None  # the last exact one's time and progress
         self.origin: dict[str, object] | None = None  # what has started a script or a batch notebook
         self.read_last_line: Callable[[], str] = transcript.last_line if transcript else str
@@ -255,12 +255,12 @@ class Execution:
         from reitos.autosave.frames import loss
         self.counters = progress.describe_counters(levels)
         try:
-            self._loss = loss.find(levels, self._loss_name)
+            self._loss = loss.find(levels, self.loss_name)
         except Exception as error:  # the savepoint is worth as much without it
             self._loss = None
             log(f"cannot read the loss: {error!r}")
         if self._loss:
-            self._loss_name = self._loss["name"]
+            self.loss_name = self._loss["name"]
 
     @property
     def loss(self) -> dict[str, Any] | None:
@@ -292,14 +292,14 @@ class Execution:
         self._written = self._files.capture(self.key)
         return {**self._written, "outputs": self._outputs.capture(self._written["signatures"]),
                 "host": os.uname().nodename, "delays": self.unsaved.capture(), "seconds": self.work.seconds,
-                "loss_name": self._loss_name, "attempts": self.describe_attempts()}
+                "loss_name": self.loss_name, "attempts": self.describe_attempts()}
 
     def resume_clocks(self, work: dict[str, float] | None, written: dict[str, Any] | None) -> None:
         """Measures from the savepoint that has just been loaded. Older savepoints lack either argument."""
         self.work.resume(work)
         if written is None:
             return
-        self._loss_name = written.get("loss_name", "")
+        self.loss_name = written.get("loss_name", "")
         log = self._files.find_log(written["log"])
         if work is None:  # only a job's first rank stores its clock there
             self.work.resume({"seconds": written.get("seconds", 0)})
