@@ -35,6 +35,7 @@ export const TEXTS = {
   'offer-after-interrupt': "Cell [{count}] was interrupted. It was saved {place} ({saved}).",
   'offer-after-pause': "Cell [{count}] was paused {place} ({saved}). You can change its code or variables before you continue.",
   'plan': "To continue {place}, with these changes:",
+  'plan-changed-lines': "Changed lines of {name}:",
   'plan-empty': "The run would continue {place}, without changes.",
   'plan-outdated': "The plan has changed since it was shown.",
   'resume-offer': "{cause}. Your variables from {time} are saved.",

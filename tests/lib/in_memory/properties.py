@@ -19,7 +19,9 @@ def start_and_repair(session):
     else:
         run = Notebook(session.cells(), session.fault)
     repair = sessions.REPAIRS[session.repair]
-    if repair.edit:
+    if repair.is_unrun:
+        run.edit(*map(session.spell, repair.edit), runs=False)
+    elif repair.edit:
         run.edit(*map(session.spell, repair.edit))
     if repair.later_cell:
         result = run.run(session.spell(repair.later_cell))
@@ -68,6 +70,25 @@ def check_applied_changes_hold(session, plan, result):
     assert seen == expected, f"the next step should see {expected}:\n{result.output}"
 
 
+def check_applied_changes_are_shown(session, plan, result):
+    """The plan and the output have the old and new value of each changed variable, and each edited line."""
+    repair = sessions.REPAIRS[session.repair]
+    before = run_plainly(session)[SAVED_STEP + 1][-1]
+    rows = [(line["old"], line["new"]) for line in plan["changes"]]
+    for name, value in result.steps[0][-1].items():
+        if name in session.names.values() and value != before[name]:
+            assert (str(before[name]), str(value)) in rows, f"the plan lacks {name}: {plan}"
+            assert f"{before[name]} -> {value}" in result.output, f"the output lacks {name}:\n{result.output}"
+    if not repair.effects:
+        return
+    assert plan["changes"], f"the plan is empty: {plan}"
+    edited = [line for lines in plan["edits"].values() for line in lines]
+    for sign, text in zip("-+", map(session.spell, repair.edit), strict=False):
+        lines = [line for line in edited if line.startswith(sign) and text in line]
+        assert lines, f"the plan lacks {sign} {text}: {plan}"
+        assert lines[0] in result.output, f"the output lacks {lines[0]}:\n{result.output}"
+
+
 def answer_to(plan):
     """Accepts the plan, and follows its advice to run a cell again if it would leave its change out."""
     for line in plan["changes"]:
@@ -85,6 +106,7 @@ def check(session):
     assert result.has_succeeded, result.output
     check_renaming_changes_no_plan(session, plan)
     check_applied_changes_hold(session, plan, result)
+    check_applied_changes_are_shown(session, plan, result)
     if not plan["changes"] or not has_effects:
         check_nothing_changes(session, result)
 

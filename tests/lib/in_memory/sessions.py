@@ -53,12 +53,15 @@ class Repair:
     effects: dict
     edit: tuple = ()  # the old and the new text
     later_cell: str = ""
+    is_unrun: bool = False  # the edited cell of a notebook does not run again
 
 
 REPAIRS = {
     "nothing": Repair({}),
     "comment": Repair({}, ("$rate = 2", "$rate = 2  # small")),
     "derived setting": Repair({"$rate": 3, "$optimizer.pace": 30}, ("$rate = 2", "$rate = 3")),
+    "setting that has not run": Repair({"$rate": 3, "$optimizer.pace": 30}, ("$rate = 2", "$rate = 3"),
+                                       is_unrun=True),
     "default argument": Repair({"$size": 4, "length": 4}, ("$size = 8", "$size = 4")),
     "function": Repair({"length": 7}, ("row[:length]", "row[1:length]")),
     "function that has not run": Repair({}, ("print($optimizer.pace,", "print(-$optimizer.pace,")),
@@ -70,7 +73,7 @@ REPAIRS = {
     "later variable": Repair({}, later_cell="$extra = len($losses)"),
 }
 KINDS = [(host, name) for name, host in itertools.product(REPAIRS, ("script", "notebook"))
-         if host == "notebook" or not REPAIRS[name].later_cell]
+         if host == "notebook" or not (REPAIRS[name].later_cell or REPAIRS[name].is_unrun)]
 
 
 @dataclass(frozen=True)

@@ -84,6 +84,34 @@ def test_an_edited_setting_applies_whichever_cells_have_run(nb, names, has_ids):
     assert nb.value(RESULT) == DOUBLED
 
 
+def test_an_edit_in_the_saved_notebook_is_shown_without_a_question(nb):
+    nb.fail()
+    nb.edit("settings", "'first'", "'second'")
+    assert re.search(r"label +'first' -> 'second'", nb.shown(nb.run("%reitos continue")))
+    assert nb.value("last") == "'second'"
+
+
+def test_a_setting_that_a_plan_has_written_takes_a_second_edit(nb):
+    nb.fail()
+    nb.edit("settings", "'first'", "'second'")
+    (nb.folder / "fails").touch()
+    assert nb.run("%reitos continue", "error").reply["ename"] == "AssertionError"
+    (nb.folder / "fails").unlink()
+    nb.edit("settings", "'second'", "'third'")
+    nb.run_cells("settings")
+    assert re.search(r"label +'second' -> 'third'", nb.shown(nb.run("%reitos continue")))
+    assert nb.value("last") == "'third'"
+
+
+def test_the_plan_lists_what_the_cells_of_a_restarted_kernel_have_reset(nb):
+    nb.fail()
+    savepoint = nb.autosaves()[0]["version"]
+    nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
+    nb.run_cells("library", "settings", "data", "model")
+    plan = nb.run(f"%reitos continue {savepoint} --dry-run").text
+    assert re.search(r"\n +optimizer, seen +A cell that ran again has reset this", plan), plan
+
+
 def test_a_second_edit_builds_on_the_first(nb):
     nb.fail()
     nb.run("rate = 2")

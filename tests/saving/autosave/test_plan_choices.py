@@ -193,7 +193,9 @@ def test_batch_notebook(machine, edit, option, expected):
     assert settings_in(plan) == [("loader.size", "64", "32")]
     assert tree(machine.work) == before
     (machine.work / "cue-fixed").touch()
-    machine(*run, option)
+    said = machine(*run, option).err
+    shown = said + json.dumps(machine.read("a.out.ipynb"))
+    assert ("64 -> 32" in shown) == (option == "--apply"), shown
     output = text_of(machine.read("a.out.ipynb")["cells"][2])
     assert expected in output and ("edited" in output) == (edit == "cell" and option == "--apply")
 

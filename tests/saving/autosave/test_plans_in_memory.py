@@ -42,6 +42,23 @@ def test_saved_tensors_follow_an_edited_append(host, scope):
         f"    print(name); variable_repairs.check(name, {host!r}, {scope!r})", ML_PYTHON)
 
 
+@pytest.mark.parametrize(("way", "fault", "names"), [
+    ("cell has not run", "error", '["variable"]'), ("cell has run", "kill", '["dict", "argument"]'),
+    extended("cell has not run", "kill", "SETTINGS"), extended("cell has run", "error", "SETTINGS"),
+    extended("script", "kill", "SETTINGS")])
+def test_changed_setting_is_shown_in_the_plan_and_the_output(way, fault, names):
+    run(f"from shown_changes import SETTINGS, check_setting\nfor name in {names}:\n"
+        f"    print(name); check_setting(name, {way!r}, {fault!r})")
+
+
+@pytest.mark.parametrize("check", [
+    "values_of_a_new_cell()", "edit_after_the_plan_changes_its_id()", "comment_is_no_change()",
+    "typed_secrets_are_hidden()", "reset_variables(True)", "reset_variables(False)",
+    "cell_that_runs_on_the_savepoint()"])
+def test_plan_shows_what_has_changed(check):
+    run(f"import shown_changes; shown_changes.check_{check}")
+
+
 @pytest.mark.parametrize("module", ["tools.sizes", "tools.inner.sizes"])
 def test_an_edit_in_a_package_without_an_init_file_reaches_the_set_up(module):
     path = module.replace(".", "/") + ".py"

@@ -20,6 +20,8 @@ interface Change {
 export interface Plan {
   outcome: 'continues' | 'needs-consent' | 'refused' | 'blocked' | 'impossible' | 'no-savepoint';
   changes: Change[];
+  /** The removed and added lines, by cell. */
+  edits?: Record<string, string[]>;
   /** Absent, like `place`, if the savepoint could not be compared. */
   id?: string;
   place?: string;
@@ -58,6 +60,9 @@ export function PlanView({ plan }: { plan: Plan }): JSX.Element {
         </div>
       )}
       {omitted > 0 && <p>Not shown: {plural(omitted, 'more change')}.</p>}
+      {Object.entries(plan.edits ?? {}).map(([name, lines]) => (
+        <div key={name}>{message('plan-changed-lines', { name })}<pre>{lines.join('\n')}</pre></div>
+      ))}
       {reason && <p>{withCode(reason.text)}</p>}
     </div>
   );

@@ -373,7 +373,7 @@ class _Attempt:
             saver.state.note_code(None)  # the cell's code does not show these changes
         cell.protection.rehearsals.inherited = running.get("checked_classes", [])
         saver.coalescer.note_continued(running.get("includes", []))
-        self._notes += report.describe_applied(self._plan, self.later.applied)  # last, so it hides no warning
+        self._notes += report.describe_applied(self._plan)  # last, so it hides no warning
         output.begin(self._autosave, running.get("transcript"), self._notes)
         work: dict[str, float] | None = running.get("work")
         cell.execution.resume_clocks(work, running.get("written"))

@@ -19,7 +19,7 @@ from reitos.wording.messages import message
 AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/kernel_continue.c
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
 SUSPENDED = "reitos_suspended"  # likewise; see src/kernels/shim/suspended.h
-VISIBLE_LINES = 8  # an edit or a change that has no effect must not be folded away
+VISIBLE_LINES = 40  # a new value, an edit or a change that has no effect must not be folded away
 # These notes only say that a cell that has stepped aside goes on as if it had not.
 ROUTINE_CODES = {"downtime-skipped", "configuration-changed", "inputs-sampled"}
 

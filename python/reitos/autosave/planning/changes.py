@@ -73,6 +73,7 @@ class ChangePlan:
     version: int
     place: str
     changes: list[Change] = field(default_factory=list)
+    edits: dict[str, list[str]] = field(default_factory=dict)  # by cell; see changed_lines.py
     has_programs: bool = False  # the run was waiting for programs, which make their own plans
     is_fork: bool = False  # continuing as saved would write the original's files, so it is no way out
     # Surrounds the application of an accepted plan, and first replaces the lines that were only a preview.

@@ -1,5 +1,6 @@
 module_files = files(
   '__init__.py',
+  'changed_lines.py',
   'changes.py',
   'consent.py',
   'report.py',

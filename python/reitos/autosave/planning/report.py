@@ -51,31 +51,39 @@ def _lines(changes: list[Change]) -> list[str]:
     return lines
 
 
+def _edit_lines(plan: ChangePlan) -> list[str]:
+    lines: list[str] = []
+    for name, changed in plan.edits.items():
+        lines.append(message("plan-changed-lines", name=name))
+        lines += (f"  {_printable(line)}" for line in changed)
+    return lines
+
+
 def as_text(plan: ChangePlan) -> str:
     """Returns the plan as a message. A refused change is marked with `!`."""
     if not plan.changes:
         return message("plan-empty", place=plan.place)
-    return losses.join([message("plan", place=plan.place), *_lines(plan.changes)])
+    return losses.join([message("plan", place=plan.place), *_lines(plan.changes), *_edit_lines(plan)])
 
 
-def describe_applied(plan: ChangePlan, reported: list[str]) -> list[str]:
-    """Returns the lines of a notice about the confirmed changes that were read back.
+def describe_applied(plan: ChangePlan) -> list[str]:
+    """Returns the lines of a notice about the new values and the edited code with which a run continues.
 
-    Certain changes, corrected code and the `reported` names have notices of their own, on which programs rely.
+    It has the certain changes too, since nobody has seen their plan. An input shows in the settings that it
+    leads to, and a variable without values to show is named by the notice of the merge.
     """
-    confirmed = [change for change in plan.changes
-                 if change.verdict is Verdict.CONFIRM and change.name not in reported]
-    applied = [change for change in confirmed if change.is_in_effect and change.kind is not Kind.CODE]
+    applied = [change for change in plan.changes if change.kind is Kind.SETTING and change.is_in_effect]
+    applied += (change for change in plan.changes if change.kind is Kind.VARIABLE and change.new)
     if not applied:
-        return []
-    return [message("plan-applied"), *_lines(applied)]
+        return _edit_lines(plan)
+    return [message("plan-applied"), *_lines(applied), *_edit_lines(plan)]
 
 
 def identify(plan: ChangePlan) -> str:
     """Returns an ID that differs between plans with other lines."""
     lines = sorted([change.kind.value, change.name, change.verdict.value, change.old, change.new,
                     code_of(change.note) or ""] for change in plan.changes)
-    return hashlib.sha256(json.dumps(lines).encode()).hexdigest()[:12]
+    return hashlib.sha256(json.dumps([lines, plan.edits]).encode()).hexdigest()[:12]
 
 
 def record_change(change: Change) -> dict[str, Any]:
@@ -103,7 +111,8 @@ def _outcome(plan: ChangePlan) -> str:
 def as_record(plan: ChangePlan) -> dict[str, Any]:
     """Returns the whole plan as JSON data."""
     record = {"outcome": _outcome(plan), "id": identify(plan), "version": plan.version,
-              "place": str(plan.place), "changes": list(map(record_change, plan.changes))}
+              "place": str(plan.place), "changes": list(map(record_change, plan.changes)),
+              "edits": plan.edits}
     if plan.has_programs:
         record["reason"] = to_record(message("plan-lacks-programs"))
     return record

@@ -127,6 +127,7 @@ class History:
     # Of the coalesced cells between `parent` and the cell. No version has their values from before it.
     unsaved_before: set[str] = field(default_factory=set)
     repeated: list[int] = field(default_factory=list)  # the counts of the cells that only ran again
+    reassigned: set[str] = field(default_factory=set)  # by those cells
 
     def merged_steps(self) -> list[Cells]:
         """Returns the steps whose changes are merged, rather than made by running their cells again."""
@@ -326,7 +327,8 @@ def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> Hi
     steps[:0] = [_find_earlier_cell(ask, head if request.as_saved else base, count) for count in earlier]
     parent, unsaved = _last_with_state(ask, savepoint["parent"] or 0)
     repeated = [count for each in later if each["version"] in repeats and (count := _count_of(each))]
-    return History(parent, _joined(steps), bool(parent) and is_unrelated, unsaved, repeated)
+    reassigned = Cells(0, [each for each in later if each["version"] in repeats]).assigned()
+    return History(parent, _joined(steps), bool(parent) and is_unrelated, unsaved, repeated, reassigned)
 
 
 def find_acceptance(ask: Ask, savepoint: int) -> tuple[Version, markers.Edits] | None:

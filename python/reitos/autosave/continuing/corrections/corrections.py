@@ -52,6 +52,7 @@ from reitos.autosave.continuing.corrections.revision import differs
 from reitos.autosave.frames import call_stack
 from reitos.autosave.frames.constants import Constants
 from reitos.autosave.frames.position import Position, Resumption, edited_scripts
+from reitos.autosave.planning import changed_lines
 from reitos.autosave.planning.changes import ChangePlan, Verdict
 from reitos.resources import resource_requests
 from reitos.state.common import continue_options, generated_code, names
@@ -410,6 +411,10 @@ class Corrections:
             draft.notes.append(message("how-to-change-value"))
         for line in lines:
             changes.add(line)
+        name = "the script" if self._host.is_script else f"cell [{self._count}]"
+        changed_lines.add(changes, name, self.saved_source, self.source)
+        if all(change.is_unavoidable for change in changes.changes):  # as after an edit of a comment
+            changes.edits.clear()
 
     def finish(self, changes: ChangePlan) -> list[str]:
         """Applies the corrections and the whole plan, reads both back, and returns notices.

@@ -20,6 +20,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from reitos.autosave.continuing.corrections.places import Clause, Path, without_blocks
+from reitos.autosave.planning.changed_lines import masked
 from reitos.state.frames.syntax import BEFORE, INSIDE, Body, Point, clone, operands_before, walk_scope
 
 FUNCTIONS = ast.FunctionDef, ast.AsyncFunctionDef
@@ -84,6 +85,7 @@ def quote(node: ast.AST) -> str:
     text = ast.unparse(shown).strip().partition("\n")[0]
     if text.startswith("get_ipython()."):  # IPython's translation of a magic
         return f"line {getattr(node, 'lineno', 0)}"
+    text = masked(text)
     if len(text) > QUOTE_MAX:
         text = text[:QUOTE_MAX - 3] + "..."
     return f"line {getattr(node, 'lineno', 0)} (`{text}`)"

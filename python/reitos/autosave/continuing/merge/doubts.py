@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import functools
 import gc
+import itertools
 import types
+from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave.continuing.comparing import fields, kinds
@@ -17,8 +19,9 @@ from reitos.autosave.continuing.comparing.live import LiveComparer
 from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.merge import frame_locals, rerun
 from reitos.autosave.continuing.merge.loop_code import LoopCode, Position
-from reitos.autosave.continuing.merge.outcome import Kept, Outcome
+from reitos.autosave.continuing.merge.outcome import ENTRIES_MAX, Kept, Outcome
 from reitos.autosave.continuing.merge.stored import Stored
+from reitos.autosave.planning import changed_lines
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records.history import Cells
 from reitos.state.common.host import Host
@@ -35,14 +38,15 @@ TEXT_MAX = 80  # characters of a value or statement in the plan
 
 def shown(name: str, text: str) -> str:
     """Returns a text about a variable as the plan may show it: on one short line, and without secrets."""
-    if credentials.is_secret_attribute(name) or secret_values.contains_secret(text):
+    if credentials.is_secret_attribute(name) or changed_lines.masked(text) != text:
         return "..."
     line = " ".join(text.split())
     return line if len(line) <= TEXT_MAX else line[:TEXT_MAX] + "..."
 
 
 def _shown_value(path: FieldPath, value: object) -> str:
-    if not kinds.is_literal(value):
+    items = tuple(value) if type(value) is list else value
+    if not kinds.is_literal(items) and not isinstance(value, float):  # such as infinity, or NumPy's float64
         return ""
     if isinstance(value, str) and secret_values.is_secret_variable(str(path).upper(), value):
         return "..."
@@ -130,12 +134,25 @@ class Doubts:
             if last[path.variable] == path:
                 check = functools.partial(self._has_value, path, change.new)
             write = functools.partial(self._write, deferred) if path in unwritten else None
+            old = "" if change.is_in_place else _shown_value(path, change.old)
             lines[name] = Change(Kind.VARIABLE, name, Verdict.CONFIRM if path in doubts else Verdict.CERTAIN,
-                                 _shown_value(path, change.old), _shown_value(path, change.new),
-                                 doubts.get(path, ""), apply=write, is_in_effect=check)
+                                 old, _shown_value(path, change.new), doubts.get(path, ""), apply=write,
+                                 is_in_effect=check)
+            lines |= {line.name: line for line in self._list_entries(change) if line.name not in of_set_up}
         self.explained.update(doubts)
         self._plan.changes[:0] = [line for line in lines.values() if not line.apply]  # before their effects
         self._plan.changes += [line for line in lines.values() if line.apply]  # the set-up needs the old values
+
+    def _list_entries(self, change: Kept) -> Iterator[Change]:
+        """Yields a line for each entry in which a new dict or dataclass differs from the one before."""
+        if not kinds.is_settings(change.old):
+            return
+        comparer = LiveComparer(self._host.namespace, lambda value: value)
+        changed = comparer.changed_fields(change.path, change.old, change.new)
+        for path, old, new in itertools.islice(changed, ENTRIES_MAX):
+            if path != change.path:
+                yield Change(Kind.VARIABLE, path.label(), Verdict.CERTAIN, _shown_value(path, old),
+                             _shown_value(path, new))
 
     def add_global_settings(self, present: dict[str, object]) -> None:
         """Asks about each field of settings such as `wandb.config` that had another value before the load.

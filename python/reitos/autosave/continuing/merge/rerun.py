@@ -13,14 +13,14 @@ from reitos.autosave.continuing.comparing.live import LiveComparer
 from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.merge import definitions, statements
 from reitos.autosave.continuing.merge.loop_code import LoopCode
-from reitos.autosave.continuing.merge.outcome import Outcome
+from reitos.autosave.continuing.merge.outcome import Kept, Outcome
 from reitos.autosave.continuing.merge.statements import Statement, overlap
 from reitos.autosave.continuing.merge.stored import Stored
 from reitos.autosave.records.history import Cells, Version
 from reitos.state.common.host import Host
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
-from reitos.state.common.restored import abridged
+from reitos.state.common.restored import counted
 from reitos.state.frames import NotResumable
 from reitos.wording.messages import message
 
@@ -59,7 +59,7 @@ def require_no_rebinding(step: Cells, host: Host, is_trained: Callable[[str], bo
                 replaced |= statement.binds - statement.names
         if names := sorted(filter(is_trained, rebound | replaced)):
             raise NotResumable(message("rerun-discards-training", count=cell["execution_count"],
-                                       names=abridged(names)))
+                                       names=", ".join(names)))
 
 
 def run(step: Cells, host: Host, outcome: Outcome, code: LoopCode) -> list[Version]:
@@ -77,6 +77,9 @@ def run(step: Cells, host: Host, outcome: Outcome, code: LoopCode) -> list[Versi
             namespace[name] = saved
         elif name in code.targets:
             namespace[name] = saved
+        elif new is not saved and counted(name):
+            old = saved if kinds.is_immutable(saved) else ABSENT  # the user wants it replaced, so no line asks
+            outcome.kept.append(Kept(FieldPath(name), old, new, is_on_savepoint=True))
     return cells
 
 

@@ -18,6 +18,7 @@ from reitos.autosave.continuing.comparing.outline import Form
 from reitos.autosave.continuing.settings import libraries, naming
 from reitos.autosave.continuing.settings.edit import Edit, State, Write
 from reitos.autosave.continuing.settings.libraries import Role
+from reitos.autosave.planning.changed_lines import HIDDEN, URL_SECRET
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
@@ -27,10 +28,8 @@ from reitos.wording.messages import message
 
 LINES_MAX = 30
 WIDTH = 80  # characters of a value
-HIDDEN = "(hidden)"
 UNSET = "(not set)"
 QUOTED = re.compile(r"""['"]([^'"]+)""")
-URL_SECRET = re.compile(r"://[^/\s]*@|[?&]\w*(token|key|sig|secret)\w*=", re.I)
 
 
 def _shown(name: str, text: str) -> str:

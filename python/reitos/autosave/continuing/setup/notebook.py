@@ -37,6 +37,7 @@ from reitos.autosave.continuing.setup.notebook_cells import Evidence
 from reitos.autosave.continuing.setup.notebook_rerun import NotebookSetUp
 from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.files.written_files import WrittenFiles
+from reitos.autosave.planning import changed_lines
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records import history
 from reitos.autosave.records.command import Command
@@ -45,7 +46,6 @@ from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.host import Host
 from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import ABSENT
-from reitos.state.common.restored import abridged
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message
 
@@ -69,6 +69,14 @@ def _is_plain_setting(found: Observation, namespace: dict[str, Any]) -> bool:
     if found.is_progress or place is None or not place.is_writable():
         return False
     return kinds.is_plain(found.new)
+
+
+def _list_reset(plan: ChangePlan, names: set[str]) -> None:
+    """Names the loop's variables that a repeated cell has reset, unless a line has them. They stay as saved."""
+    names = names.difference(*(change.name.split(", ") for change in plan.changes))
+    if names:
+        plan.add(Change(Kind.VARIABLE, ", ".join(sorted(names)), Verdict.CERTAIN,
+                        note=message("reset-by-repeated-cell"), is_unavoidable=True))
 
 
 class NotebookChanges:
@@ -164,10 +172,15 @@ class NotebookChanges:
             return Change(Kind.CODE, name, Verdict.CERTAIN, note=message("edited-functions-unused"))
         return Change(Kind.CODE, name, Verdict.CONFIRM, note=message("edited-cell-not-run"))
 
+    def _find_changed_by_run(self) -> set[str]:
+        """Returns the variables that the savepoint stores differently than the version before its cell."""
+        return set(self._stored.differing(self._later.history.parent, self._autosave.version))
+
     def _find_unmergeable(self, observer: Observer) -> set[str]:
         """Returns the amended statements whose results the merge cannot take from the kernel.
 
         They have not run, or have built a trained object again, or may have used data that was drawn again.
+        Or an earlier plan has written their variable, which the merge would take for the loop's progress.
         """
         amender = self._amender
         found = {each.text for each in amender.unrun if not each.is_code}
@@ -177,7 +190,7 @@ class NotebookChanges:
                 continue
             for name in variables_in(statement.targets):
                 is_built = statement.reads and not kinds.is_immutable(observer.present.get(name))
-                if is_built or observer.is_trained(name):
+                if is_built or observer.is_trained(name) or name in self._find_changed_by_run():
                     found.add(statement.text)
         found.update(each.text for each in amender.added if any(map(observer.is_trained, each.binds)))
         return found
@@ -213,6 +226,8 @@ class NotebookChanges:
 
     def draft(self, plan: ChangePlan, corrections: Corrections) -> dict[str, Any] | None:
         """Adds the changes and their effects to the plan. Returns the amendments for later savepoints."""
+        if reassigned := self._later.history.reassigned:
+            _list_reset(plan, reassigned & self._find_changed_by_run())
         if not self._is_examined and not corrections.needs_setup:
             return self._running.get("amendments")
         with contextlib.closing(self._stored):
@@ -221,6 +236,7 @@ class NotebookChanges:
             outcome = self._later.outcome
             self._forget_conflicts({change.path.variable for change in self._deferred})
             made_again = outcome.diverged | outcome.reinitialized
+            reset = {path.variable for path in outcome.conflicts} & self._amender.repeated.keys()
             is_followed = self._set_up.draft(plan, corrections, self._stored, made_again)
             for change in self._corrected:
                 plan.add(change)
@@ -228,6 +244,10 @@ class NotebookChanges:
                 self._draft_made_again(plan)
             self._draft_merged(plan, corrections)
         plan.changes += option_statements.lines(self._set_up.find_options(self._amender.unrun), plan.changes)
+        _list_reset(plan, reset)
+        for cell in self._set_up.originals.cells:
+            old = self._set_up.accepted.sources.get(cell["version"], cell["cell"]["source"])
+            changed_lines.add(plan, f"cell [{cell['execution_count']}]", old, self._amender.source_of(cell))
         return dataclasses.asdict(self._amender.amendments if is_followed else self._set_up.accepted)
 
     def _forget_conflicts(self, names: set[str]) -> None:
@@ -244,14 +264,14 @@ class NotebookChanges:
         diverged = outcome.diverged - selection.recomputed
         cells = [amender.repeated[name] for name in diverged & selection.relevant]
         if cells and not any(map(history.has_used_generator, cells)):  # so they may have read other data
-            plan.add(Change(Kind.VARIABLE, abridged(sorted(diverged)), Verdict.CONFIRM,
+            plan.add(Change(Kind.VARIABLE, ", ".join(sorted(diverged)), Verdict.CONFIRM,
                             note=message("drawn-again")))
             self._forget_conflicts(diverged)
         trained = (outcome.reinitialized & selection.relevant) - self._set_up.code.assigned
         has_settings = any(change.path.variable in selection.relevant
                            for change in outcome.kept + self._deferred)
         if trained and (has_settings or trained & amender.modified.keys()):  # it may be another experiment
-            plan.add(Change(Kind.VARIABLE, abridged(sorted(trained)), Verdict.CONFIRM,
+            plan.add(Change(Kind.VARIABLE, ", ".join(sorted(trained)), Verdict.CONFIRM,
                             note=message("built-again")))
             self._forget_conflicts(trained)
         self._forget_conflicts(selection.recomputed & (outcome.diverged | amender.repeated.keys()))
