@@ -215,6 +215,42 @@ def test_xsrf_belongs_to_the_session(daemon):
     assert r.status_code == 403
 
 
+def save_as_page(session, daemon, **headers):
+    """Writes as JupyterLab does, with whatever the cookie holds now. Returns the status."""
+    headers = {"Origin": daemon.url.rstrip("/"), "X-XSRFToken": session.cookies["_xsrf"], **headers}
+    return session.put(daemon.url + "api/config/two", json={}, headers=headers).status_code
+
+
+def test_two_servers_share_the_xsrf_cookie(daemon, daemon_factory):
+    other = daemon_factory(spares=0)
+    s = requests.Session()  # like a browser, it ignores the port
+    form = form_token(s.get(daemon.url + "login").text)
+    s.get(f"{other.url}lab?token={other.token}")
+    assert s.cookies["_xsrf"] != form
+    logged_in = s.post(daemon.url + "login", data={"_xsrf": form, "password": daemon.token},
+                       headers={"Origin": daemon.url.rstrip("/")}, allow_redirects=False)
+    assert logged_in.status_code == 302
+    assert [save_as_page(s, daemon), save_as_page(s, other)] == [204, 204]
+    s.get(other.url + "lab")
+    assert [save_as_page(s, daemon), save_as_page(s, other)] == [204, 204]
+    s.get(other.url + "logout", allow_redirects=False)
+    assert [save_as_page(s, daemon), save_as_page(s, other)] == [204, 403]
+
+
+def test_only_own_pages_may_use_the_xsrf_cookie_of_another_server(daemon_factory):
+    sibling = "http://127.0.0.1:1"
+    d = daemon_factory(allow_origin=sibling, spares=0)
+    s, _ = log_in(d)
+    (cookie,) = (each for each in s.cookies if each.name == "_xsrf")
+    cookie.value = "2|1f2e3d4c|00112233445566778899aabbccddeeff|1700000000"  # as Jupyter Server makes it
+    assert save_as_page(s, d) == 204
+    assert save_as_page(s, d, **{"X-XSRFToken": "another"}) == 403
+    assert save_as_page(s, d, **{"X-XSRFToken": None}) == 403
+    assert save_as_page(s, d, Origin=None) == 403
+    assert save_as_page(s, d, Origin=sibling) == 403
+    assert save_as_page(s, d, Origin=sibling, **{"Sec-Fetch-Site": "same-site"}) == 403
+
+
 def test_forged_cookie(daemon):
     s, _ = log_in(daemon)
     name = next(c for c in s.cookies.keys() if c.startswith("username-"))

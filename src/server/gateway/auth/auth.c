@@ -177,15 +177,35 @@ void auth_logout(struct auth *a, struct http_req *r)
 {
     autofree char *name = login_cookie_name(a, r);
     cookie_policy_set(&a->cookies, r, COOKIE_LOGIN, a->gw->base_url, name, "");
-    cookie_policy_set(&a->cookies, r, COOKIE_XSRF, a->gw->base_url, "_xsrf", "");
+    if (a->hub) /* otherwise the pages of the host's other servers may still need it */
+        cookie_policy_set(&a->cookies, r, COOKIE_XSRF, a->gw->base_url, "_xsrf", "");
+}
+
+/* A page can forge neither header. The second also holds behind a proxy that rewrites Host. */
+static bool is_same_origin(const struct http_req *r)
+{
+    const char *origin = http_header(r, "origin"), *host = http_header(r, "host");
+    const char *site = http_header(r, "sec-fetch-site");
+    if (site)
+        return !strcmp(site, "same-origin");
+    return origin && host && origin_is_host(origin, host);
 }
 
 int auth_xsrf_ok(struct auth *a, struct http_req *r, const char *given, const char *nonce)
 {
-    char of_cookie[COOKIE_NONCE];
+    char of_token[COOKIE_NONCE];
     const char *cookie = http_cookie(r, "_xsrf");
-    return given && cookie && crypto_streq(cookie, given) &&
-           xsrf_check(&a->key, cookie, of_cookie) && (!nonce || crypto_streq(nonce, of_cookie));
+    if (!given || !cookie)
+        return 0;
+    bool is_cookie = crypto_streq(cookie, given);
+    bool is_ours =
+        xsrf_check(&a->key, given, of_token) && (!nonce || crypto_streq(nonce, of_token));
+    /* Browsers share the cookie between all ports of a host, and Jupyter's clients fix its name, so
+     * another server may have replaced it. Our signature only guards against a sibling site that
+     * plants a cookie, which the origin rules out. Under a Hub, users share the origin too. */
+    if (!a->hub && is_same_origin(r))
+        return is_cookie || is_ours;
+    return is_cookie && is_ours;
 }
 
 void auth_no_xsrf(struct http_req *r)

@@ -37,7 +37,8 @@ void auth_login(struct auth *a, struct http_req *r, const char *user, char ret_n
 void auth_logout(struct auth *a, struct http_req *r);
 /* Sets an XSRF cookie for the nonce unless the client has just that. Gives its text. */
 void auth_xsrf(struct auth *a, struct http_req *r, const char *nonce, char out[XSRF_TEXT]);
-/* Do the cookie and `given` (header, form or query) agree, and belong to `nonce` (NULL: any)? */
+/* Do the cookie and `given` (header, form or query) agree, and belong to `nonce` (NULL: any)?
+ * Without a Hub, either is enough for a request from our own pages. */
 int auth_xsrf_ok(struct auth *a, struct http_req *r, const char *given, const char *nonce);
 void auth_no_xsrf(struct http_req *r); /* the 403 that clients know */
 int auth_token_ok(const struct auth *a, const char *given);

@@ -126,7 +126,7 @@ static void add_scope(struct buf *b, const struct cookie_policy *p, enum cookie_
                       const char *base_url)
 {
     const char *domain = text_option(p, "domain", NULL);
-    if (kind == COOKIE_XSRF) { /* its name is fixed, so only the path separates servers */
+    if (kind == COOKIE_XSRF) { /* servers may share it: see auth_xsrf_ok() */
         buf_add(b, "; Path=%s", base_url);
         return;
     }
