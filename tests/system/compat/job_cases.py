@@ -1,8 +1,8 @@
 """The programs that a release runs. See record_jobs.py.
 
-Each writes its results to out/ and takes a savepoint after step 2. Those in JOBS are killed in step 4. Their
-arithmetic is exact, so the results are the same on every CPU. An archive has its own copy of the files and
-the command.
+Each writes its results to out/ and takes a savepoint after step 2. Those in JOBS are killed in step 4, and the
+fork in step 5. Their arithmetic is exact, so the results are the same on every CPU. An archive has its own copy
+of the files and the command.
 """
 
 import json
@@ -16,6 +16,7 @@ class Job(NamedTuple):
     plain: str  # the command without REITOS
     command: str  # the arguments of `reitos run`
     environment: str = "venv"
+    original: str = ""  # for a fork, the arguments of the run that has finished before it
 
 
 # It acts only under the recorded build, so the tests continue with exactly the same files and variables.
@@ -37,6 +38,12 @@ def step(name, number, saves=(2,), kill=4):
         cue("autosave_cues.py", "save_now")
     if number == kill:
         cue("autosave_cues.py", "kill_now")
+
+def fork_step(folder, number):
+    if folder.endswith("base"):
+        step("base", number, kill=None)
+    else:
+        step("fork", number, saves=(3,), kill=5)
 
 def rank_step(rank, number):
     note(f"rank{rank} {number}")
@@ -82,6 +89,28 @@ def await_check():
     while b'"checked"' not in status.read_bytes():
         time.sleep(0.1)
 """
+# The shared counter has a lock, which cannot be saved, so the run is rebuilt.
+GAP_FILES = {**TRAINING_FILES, "train.py": TRAIN.replace("weight = 0\n", """\
+import multiprocessing
+weight, factor = 0, multiprocessing.Value("i", rate)
+""").replace("+= rate", "+= factor.value")}
+# The fork starts after step 2, and has a savepoint of its own after step 3.
+FORK = """\
+import argparse, os, random, cues
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--out")
+args = parser.parse_args()
+random.seed(1)
+os.makedirs(args.out)
+weight = 0
+for step in range(6):
+    weight += random.randrange(100)
+    with open(os.path.join(args.out, "metrics.csv"), "a") as metrics:
+        print(step, weight, file=metrics)
+    cues.fork_step(args.out, step)
+"""
+FORK_FILES = {"train.py": FORK, "both.sh": "python train.py --out out/base\npython train.py --out out/low\n"}
 STEPS = "set -e\nfor name in first killed last; do\n    python train.py $name\ndone\n"
 
 RANK = """\
@@ -129,5 +158,9 @@ JOBS = {
     "bucket": Job(TRAINING_FILES, "python train.py killed",
                   "train.py --resume --mirror s3://reitos-test/compat -- killed"),
     "verdict": Job(CHECKED_FILES, "python train.py killed", "train.py --resume -- killed"),
+    "witness": Job(TRAINING_FILES, "python train.py killed", "--resume -- python train.py killed"),
+    "gaps": Job(GAP_FILES, "python train.py killed", "--resume -- python train.py killed"),
+    "fork": Job(FORK_FILES, "bash both.sh", "--resume --name low --fork base --apply -- python train.py --out out/low",
+                original="--resume --name base -- python train.py --out out/base"),
 }
 FINISHED = Job(TRAINING_FILES, "python train.py whole", "train.py --resume --mirror ../mirror -- whole")

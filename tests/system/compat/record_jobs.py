@@ -7,6 +7,7 @@ the release's list of runs.
 
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 
@@ -72,13 +73,20 @@ def run_plainly(reitos, job):
 
 
 def hide_environment(reitos):
-    """Replaces the path of this machine's environment, which tracebacks and warnings name."""
+    """Replaces the path of this machine's environment, which tracebacks, warnings and listings of folders name."""
     real, link = bytes((PLACE / "venv").resolve()), bytes(PLACE / "venv")
     for notebook in reitos.work.glob("*.out.ipynb"):
         notebook.write_bytes(notebook.read_bytes().replace(real, link))
     for status in reitos.data.glob("run-status/*"):  # it has a fixed size
         content = status.read_bytes()
         status.write_bytes(content.replace(real, link).ljust(len(content), b"\0"))
+    for log in reitos.data.glob("undo/*/*/*/changes"):  # its time of modification counts
+        before = log.stat()
+        if real in log.read_bytes():
+            log.write_bytes(log.read_bytes().replace(real, link))
+            os.utime(log, ns=(before.st_atime_ns, before.st_mtime_ns))
+    for cache in reitos.data.glob("undo/*/*/.scratch/.outcomes"):  # it only spares a plan its scratch processes
+        cache.unlink()
 
 
 def record_job(checkout, stage, job, env=(), finishes=False):
@@ -87,16 +95,20 @@ def record_job(checkout, stage, job, env=(), finishes=False):
         run_plainly(reitos, job)
         reitos.env.update(env)
         write_files(reitos.work, job.files)
+        if job.original:
+            reitos("run", *job.original.split())
         process = reitos.start("run", *job.command.split())
         output = process.communicate(timeout=scaled(600))
         assert (process.returncode == 0) == finishes, output
-        assert list(range(6 if finishes else 5)) in take_steps(reitos.work).values(), output
+        steps = [3, 4, 5] if job.original else list(range(6 if finishes else 5))
+        assert steps in take_steps(reitos.work).values(), output
         wait_until(lambda: not reitos.processes(), "all processes to exit")
         hide_environment(reitos)
         (PLACE / "runs.json").write_text(reitos("runs", "-o", "json").out)
     (PLACE / "job.json").write_text(json.dumps(job._asdict(), indent=1))
     for path in PLACE / "data/run", *PLACE.glob(".*"):  # sockets, locks, and the caches of libraries
-        shutil.rmtree(path)
+        if not (path / "share/reitos-runs").exists():  # the run files of named runs
+            shutil.rmtree(path)
 
 
 def record_bucket(checkout, stage, job, server):

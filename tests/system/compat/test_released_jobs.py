@@ -1,4 +1,4 @@
-"""A release's steps, ranks, carried files, buckets, results and verdicts are used. See record_jobs.py."""
+"""A release's steps, ranks, carried files, buckets, results, verdicts, witnesses, gaps and forks are used. See record_jobs.py."""
 
 import json
 import shutil
@@ -30,6 +30,7 @@ def assert_continues(reitos, **steps):
     assert take_steps(reitos.work) == steps, continued.err
     assert results_in(reitos.work / "out") == results_in(PLACE / "plain/out"), continued.err
     assert not list(reitos.work.glob("*.resume*"))
+    return continued.err
 
 
 def replace_machine(reitos):
@@ -101,6 +102,24 @@ def test_verdict_and_status_are_listed_and_the_run_continues(reitos):
     released["state"] = "unknown"  # only the machine that ran it can know that it was killed
     assert without_new_fields(listed, released) == released
     assert_continues(reitos, killed=REMAINING)
+
+
+@with_archives("witness")
+def test_repeated_steps_are_compared_with_the_witness(reitos):
+    assert "Verified" in assert_continues(reitos, killed=REMAINING)
+
+
+@with_archives("gaps")
+def test_savepoint_with_gaps_is_rebuilt(reitos):
+    assert "Running the set-up again" in assert_continues(reitos, killed=REMAINING)
+
+
+@with_archives("fork")
+def test_fork_continues_and_its_original_can_be_forked_again(reitos):
+    assert_continues(reitos, fork=[4, 5])
+    reitos("run", *reitos.job.command.replace("low", "other").split())
+    assert take_steps(reitos.work) == {"fork": REMAINING}
+    assert results_in(reitos.work / "out/other") == results_in(PLACE / "plain/out/low")
 
 
 @with_archives("bucket")
