@@ -204,11 +204,6 @@ static PyObject *count_traced_events(PyObject *Py_UNUSED(module), PyObject *Py_U
     return PyLong_FromUnsignedLongLong(traced_events);
 }
 
-static PyObject *raise_asynchronously(PyObject *Py_UNUSED(module), PyObject *kind)
-{
-    return PyLong_FromLong(PyThreadState_SetAsyncExc(PyThread_get_thread_ident(), kind));
-}
-
 /* Python 3.11 repeats the first instruction of a traced function until no call is pending. Inside
  * a pending call it runs no other, so one that is queued meanwhile would hang the thread. */
 PyObject *frames_call_pending(PyObject *function)
@@ -251,7 +246,6 @@ int frames_register(PyObject *module)
         {"frame_is_inlined", frame_is_inlined, METH_VARARGS, "See frames.h."},
         {"trace_frames", trace_frames, METH_VARARGS, "See frames.h."},
         {"count_traced_events", count_traced_events, METH_NOARGS, "See frames.h."},
-        {"raise_asynchronously", raise_asynchronously, METH_O, "See frames.h."},
         {"call_in_main_thread", call_in_main_thread, METH_O, "See frames.h."},
         {NULL, NULL, 0, NULL},
     };

@@ -22,8 +22,6 @@
  *     Exceptions propagate to the traced code.
  * count_traced_events()
  *     How many lines, calls and returns all such trace functions have seen, in any frame.
- * raise_asynchronously(exception_class)
- *     Has this thread raise it at the next check, through PyThreadState_SetAsyncExc().
  * call_in_main_thread(function)
  *     From any thread. Returns False if the interpreter's queue is full.
  */

@@ -3,6 +3,8 @@
 
 #if PY_VERSION_HEX < 0x030C0000
 
+PyAPI_FUNC(void) _PyEval_SignalAsyncExc(PyInterpreterState *interpreter); /* of pycore_ceval.h */
+
 static int on_event(PyObject *callback, PyFrameObject *frame, int event, PyObject *arg)
 {
     (void)frame;
@@ -18,10 +20,11 @@ static int on_event(PyObject *callback, PyFrameObject *frame, int event, PyObjec
     return 0;
 }
 
+/* Until a new thread first runs, its state has the identifier of its creator, and no counter. */
 static PyThreadState *find_thread(unsigned long ident)
 {
     PyThreadState *thread = PyInterpreterState_ThreadHead(PyInterpreterState_Get());
-    while (thread && thread->thread_id != ident)
+    while (thread && (!thread->gilstate_counter || thread->thread_id != ident))
         thread = PyThreadState_Next(thread);
     return thread;
 }
@@ -58,9 +61,31 @@ static PyObject *trace_thread(PyObject *module, PyObject *args)
 
 #endif
 
+static PyObject *raise_in_thread(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    unsigned long ident;
+    PyObject *kind;
+    if (!PyArg_ParseTuple(args, "kO", &ident, &kind))
+        return NULL;
+#if PY_VERSION_HEX < 0x030C0000
+    /* PyThreadState_SetAsyncExc() would choose a thread that this one is starting. */
+    PyThreadState *thread = find_thread(ident);
+    if (thread && !thread->async_exc) {
+        thread->async_exc = Py_NewRef(kind);
+        _PyEval_SignalAsyncExc(thread->interp);
+    }
+#else
+    PyThreadState_SetAsyncExc(ident, kind);
+#endif
+    Py_RETURN_NONE;
+}
+
 int thread_trace_register(PyObject *module)
 {
     static PyMethodDef methods[] = {
+        {"raise_in_thread", raise_in_thread, METH_VARARGS,
+         "raise_in_thread(ident, exception_class)\n\n"
+         "Has a thread raise the exception at its next check, unless it has ended."},
 #if PY_VERSION_HEX < 0x030C0000
         {"trace_thread", trace_thread, METH_VARARGS,
          "trace_thread(ident, callback) -> bool\n\n"

@@ -22,6 +22,7 @@ import sys
 import time
 import types
 from collections.abc import Callable, Iterable
+from threading import get_ident  # gevent may replace it later
 
 from reitos import _state
 from reitos.patches.patching import Patch
@@ -48,7 +49,7 @@ def prevent_spinning() -> None:
     if sys.version_info[:2] != (3, 11):
         return
     try:
-        _state.raise_asynchronously(_Probe)
+        _state.raise_in_thread(get_ident(), _Probe)
         for _ in range(2):  # a backward jump checks the flag
             pass
     except _Probe:

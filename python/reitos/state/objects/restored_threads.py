@@ -13,6 +13,8 @@ import weakref
 from collections.abc import Iterator
 from typing import Any
 
+from reitos import _state
+
 IDENTITY = "_reitos_service"  # an attribute that a thread has in common with its restored copies
 
 _pending: weakref.WeakValueDictionary[int, threading.Thread] = weakref.WeakValueDictionary()  # by id()
@@ -40,11 +42,9 @@ def is_pending(v: object) -> bool:
 
 def _end_originals(copy: threading.Thread) -> None:
     """Makes the threads that `copy` replaces exit when they wake. They would go on writing outdated data."""
-    import ctypes
     for thread in threading.enumerate():
         if vars(thread).get(IDENTITY) == vars(copy)[IDENTITY] and thread.ident is not None:
-            ident = ctypes.c_ulong(thread.ident)
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(ident, ctypes.py_object(SystemExit))
+            _state.raise_in_thread(thread.ident, SystemExit)
 
 
 def start(replaces_state: bool = False) -> None:
