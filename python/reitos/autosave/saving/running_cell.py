@@ -10,6 +10,7 @@ The normal path:
    run _on_poll() between two bytecodes.
 2. _on_poll() calls watch(), which traces the running loops until one of them reaches a boundary.
 3. _on_boundary() captures the position, and _save() saves it with the variables. Tracing then stops.
+   A rank first checks that the others can meet it, because a capture is costly.
    durability.py decides whether that savepoint goes to disk now.
 4. The following steps are recorded as its witness (witness/).
 
@@ -112,6 +113,12 @@ class Resumes(Protocol):
 class Ranks(Protocol):
     """The processes that must save together with this one; see reitos.script.ranks."""
 
+    def may_meet(self) -> bool:
+        """Returns whether meet() is worth a try at this boundary. It does not wait for other ranks."""
+
+    def works_alone(self) -> bool:
+        """Returns whether this rank's present loop seems to issue no collectives."""
+
     def meet(self) -> bool:
         """Returns whether all ranks save at this boundary. If they do, part() must follow."""
 
@@ -182,6 +189,7 @@ class RunningCell:
                                       self.pause.raise_if_stopped)
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
+        self._attempt_started = 0.0  # the thread's time when _guarded() started, or a save in it ended
         self._obstacles = ObstacleLog()
 
         # Other processes.
@@ -337,6 +345,7 @@ class RunningCell:
         if self._is_busy or self._is_closed:
             return
         self._is_busy = True
+        self._attempt_started = time.thread_time()
         try:
             action()
         except NotResumable as error:
@@ -348,6 +357,7 @@ class RunningCell:
             self.interruption.deliver()
         finally:
             self._is_busy = False
+            self.schedule.search_cost += time.thread_time() - self._attempt_started
         self.protection.on_attempt()
 
     def _decline(self, obstacle: str) -> None:
@@ -375,6 +385,10 @@ class RunningCell:
         if not _state.call_in_main_thread(functools.partial(self._on_poll, self.library_ready_at())):
             self._is_polled = False  # the next poll tries again
         return True
+
+    def end_search(self) -> None:
+        """Has the main thread stop tracing, unless a boundary is wanted by then. For any thread."""
+        _state.call_in_main_thread(functools.partial(self._guarded, self._stop_tracing_unless_due))
 
     def library_ready_at(self) -> float:
         """Returns the argument of watch() for a search that starts now. For any thread."""
@@ -534,6 +548,9 @@ class RunningCell:
             return
         site = site_of(levels)
         frame = levels[-1].frame
+        if self.ranks and not self.ranks.may_meet():
+            self._pass_without_ranks(self.ranks, frame)
+            return
         where = f"in the loop on line {frame.f_lineno}"
         try:
             where = (call_stack.describe_launch(levels) or progress.describe_place(levels)
@@ -560,6 +577,15 @@ class RunningCell:
             self._leave_boundary(frame)
             return
         self._save_position(frames, levels, where)
+
+    def _pass_without_ranks(self, ranks: Ranks, frame: types.FrameType) -> None:
+        """Leaves a boundary at which the ranks cannot meet.
+
+        A loop that issues collectives stays traced, because this rank may have caught up at its next boundary.
+        """
+        if ranks.works_alone():
+            self._boundaries.skip(frame)
+        self._stop_tracing_unless_due()
 
     def _is_known_to_fail(self, site: Site, frames: Position) -> bool:
         """Returns whether the objects that have prevented the last savepoint at this boundary still would."""
@@ -600,7 +626,7 @@ class RunningCell:
         """Saves at a boundary if all ranks are ready, and then stops the cell if the user has paused it."""
         self.durability.approach(outermost_loop(levels), site_of(levels) in self._obstacles.by_site)
         if self.ranks and not self.ranks.meet():
-            self._stop_tracing_unless_due()
+            self._pass_without_ranks(self.ranks, levels[-1].frame)
             return
         self.interruption.before_save()
         self.divergence.before_savepoint(self.execution.loss, levels)
@@ -900,6 +926,7 @@ class RunningCell:
         """Gives the schedule the cost of the save that has just ended, and starts the next interval."""
         self._cells.watch_libraries()
         self.schedule.record_save(started, is_resumable)
+        self._attempt_started = time.thread_time()
         self._saver.state.note_savepoint_cost(self.schedule.expected_cost)
         self.pause_delay.on_save(is_resumable)
         if is_resumable:  # the cell has moved past any interrupt or failed command

@@ -3,6 +3,9 @@
 The timer's thread opens rounds and publishes the counts, because the main thread may be blocked in a
 collective. The main thread waits at boundaries and saves. No collective is added to the script's own.
 
+A rank that validates or draws alone is behind the others, which wait in their next collective. No boundary is
+of use until it has issued that too, so it passes them without a capture, and may stop tracing altogether.
+
 A round that takes too long is abandoned, with one notice per cause. If the launcher's store is lost, or the
 job uses something that cannot be saved, it runs on without further savepoints, and keeps those that it has.
 They soon become stale (autosave/files/checks), so that they cannot displace what the job writes from then on.
@@ -19,7 +22,7 @@ from collections.abc import Collection
 from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
-from reitos import script
+from reitos import _state, script
 from reitos.autosave import NotResumable
 from reitos.autosave.files import other_writers
 from reitos.autosave.files.undo_log import UndoLog
@@ -71,6 +74,8 @@ from reitos.wording.messages import message, reason_of
 
 IDLE_TICK_S, ROUND_TICK_S, WAIT_POLL_S = 0.1, 0.02, 0.003
 WATCH_S = 0.25  # between renewals of the boundaries that are watched
+ALONE_S = 0.1  # without a collective, after which a rank skips the loops in which it cannot meet the others
+ALONE_EVENTS = 100_000  # traced lines and calls without a collective, after which tracing is worth stopping
 START_S = 120  # for all ranks to be started
 PATIENCE_S = 2  # at one boundary
 WAITING_MAX_S = 10  # at all boundaries of one round
@@ -110,6 +115,12 @@ class RankProcess:
         self._alone_since: float | None = None  # when another rank was seen to have ended
         self._waited = 0.0  # in that round
         self._reason = ""  # why it last passed a boundary in that round
+        self._board = Board()  # as the timer has last seen it
+        self._counts: agreement.Counts = {}  # its own, likewise, in a round
+        self._counted_at = 0.0  # monotonic: when the timer first saw those
+        self._counted_events = 0  # the count of traced events at that time, or at the last request to stop
+        self._is_untraced = False  # it is behind, and seeks no boundary until its counts change
+        self._may_stop_tracing = True
         self._stock: dict[str, Stored] = {}
         self._taken_at: dict[str, float] = {}  # monotonic, of this attempt's recent generations
         self._stock_round = 0  # in which it was read
@@ -375,7 +386,7 @@ class RankProcess:
         cell.execution.describe_generation = self.describe
         cell.execution.work.is_counted = self._job.rank == 0
         cell.protection.rehearsals.rank = self._job.rank
-        cell.schedule.is_round_open = lambda: self._is_open
+        cell.schedule.is_round_open = self._seeks_boundary
         lightning_signals.claim_sigterm = self._claim_sigterm
         if self._meeting and cell.rebuilding.is_setting_up:
             self._set_up = SetUpRound(self._meeting, self._rounds, self._job.rank, count_collectives)
@@ -464,10 +475,44 @@ class RankProcess:
                 board = self._rounds.open(self._round, self._cell.schedule.urgent, self._wants_pause)
             else:
                 board = self._rounds.read()
+            self._board = board
             if board.phase == MEETING:
-                self._rounds.publish(board.round, count_collectives(),
-                                     self._reason or self._cell.execution.obstacle or "")
+                counts = count_collectives()
+                self._rounds.publish(board.round, counts, self._reason or self._cell.execution.obstacle or "")
+                self._review_tracing(counts)
             return board
+
+    def _review_tracing(self, counts: agreement.Counts) -> None:
+        """Stops the tracing of a rank that works alone, and renews it with that rank's next collective.
+
+        The renewal may come too late for the boundary after that collective, which leaves the other ranks
+        behind in turn. Each rank therefore stops only once for a savepoint, or they might never meet.
+        """
+        events = _state.count_traced_events()
+        if counts != self._counts:
+            if self.works_alone():
+                self._next_watch = 0.0
+            self._counts = counts
+            self._counted_at = time.monotonic()
+            self._counted_events = events
+            self._is_untraced = False
+        if events < self._counted_events + ALONE_EVENTS or not agreement.is_ahead(self._board.front, counts):
+            return
+        if self._may_stop_tracing or self._is_untraced:  # a busy main thread ignores the request
+            self._may_stop_tracing = False
+            self._is_untraced = True
+            self._counted_events = events
+            self._cell.end_search()
+
+    def works_alone(self) -> bool:
+        """Returns whether this rank has issued no collective of late. For any thread, during a round."""
+        return time.monotonic() > self._counted_at + ALONE_S
+
+    def _seeks_boundary(self) -> bool:
+        """Returns whether a round needs this rank's boundaries. For any thread."""
+        if self._is_untraced and not self._cell.schedule.is_forced():
+            return False
+        return self._is_open
 
     def _tick(self) -> None:
         if self._has_left:
@@ -532,6 +577,16 @@ class RankProcess:
 
     # ---- rounds: the main thread ----
 
+    def may_meet(self) -> bool:
+        """Returns False if what this rank already knows rules the boundary out."""
+        if not self._is_open or self._board.copier not in (None, self._job.rank):
+            return False
+        if agreement.is_ahead(self._board.front, count_collectives()):
+            return False
+        if self._reason:  # most reasons last for many boundaries
+            self._reason = self._find_reason_to_pass(self._round)
+        return not self._reason
+
     def meet(self) -> bool:
         number = self._round
         if not self._is_open:
@@ -552,6 +607,7 @@ class RankProcess:
             self._flush(board)
             return False
         self._agreed, self._is_open = board, False
+        self._may_stop_tracing = True
         self._cell.schedule.pausing = board.is_pause
         self._cell.durability.follow_ranks(board.defers, board.plan == REPLACE, self._taken_at.get(board.keep))
         self._taken_at = {name: at for name, at in self._taken_at.items() if name in self._stock}

@@ -56,6 +56,9 @@ class Schedule:
         self._spent = self._last_cost = 0.0
         self.expected_cost = 0.0  # of the next save
         self._charged = self._forgiven = 0.0  # parts of _spent: what counts against the budget, and outliers
+        # Of the search for boundaries since the last save. It is charged with the next one, because a search that
+        # used up the budget would end itself before it has found anything.
+        self.search_cost = 0.0
         self._saves = 0
         self._least_cost = math.inf
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
@@ -194,7 +197,8 @@ class Schedule:
     def _charge(self, cost: float, elapsed: float) -> None:
         self._saves += 1
         self._spent += cost
-        self._charged += cost
+        self._charged += cost + self.search_cost
+        self.search_cost = 0.0
         if self._saves <= TRIAL_SAVES:
             self._charged = min(self._charged, RESUMABLE_SHARE * elapsed)
         else:
