@@ -272,11 +272,11 @@ class Protection:
         if self._is_closed or cell.is_engaged or cell.code.root is None or frame is None:
             return
         wait = call_stack.find_wait_for_children(frame)
+        is_excused = self._is_importing(frame) or _waits_for_user(frame)
+        del frame  # its function may return while this thread reads files, and its variables must die then
         self._of_children = self._read_children(wait)
         self._note_place()
-        if self._is_importing(frame):
-            self._saved_at = time.monotonic()
-        elif self._children_save(wait) or _waits_for_user(frame) or gate.is_waiting() or cell.schedule.is_held:
+        if is_excused or self._children_save(wait) or gate.is_waiting() or cell.schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import ast
 import dis
+import gc
 import sys
 import types
+import weakref
 from collections.abc import Callable
 
 from reitos.analysis import parsing
@@ -126,6 +128,12 @@ class Boundaries:
         if self._stops_once_at == (frame, frame.f_lasti):
             self.skip(frame)
         self._on_boundary(levels)
+        # A library's reducer may leave a cycle through its own frame, as a stored exception does. That holds all
+        # callers, and with them every saved object, until the next collection.
+        last = weakref.ref(levels[-1])
+        del levels
+        if last() is not None:
+            gc.collect()
 
     def prepare_to_raise(self, levels: list[Level]) -> bool:
         """At a boundary. Returns whether an exception may be raised here; otherwise the next line is watched.

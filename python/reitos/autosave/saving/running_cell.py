@@ -427,8 +427,8 @@ class RunningCell:
 
     def is_in_loop(self) -> bool:
         """Returns whether the main thread is inside a loop of the cell. For any thread."""
-        frame = _state.current_frames()[threading.main_thread().ident or 0]
-        return call_stack.is_in_loop(frame, self.code)
+        # On the main thread, a variable with this frame would be a cycle that holds the program's frames.
+        return call_stack.is_in_loop(_state.current_frames()[threading.main_thread().ident or 0], self.code)
 
     # ---- step 2: finding a boundary ----
 
@@ -861,6 +861,7 @@ class RunningCell:
             except BaseException as error:  # a reducer of the notebook may raise anything
                 self._report_failed_save(record, error)
             finally:
+                del find_obstacle  # it holds the frames, and the record lives until the save is on disk
                 self._end_save(record, started)
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:

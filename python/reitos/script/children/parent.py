@@ -88,7 +88,7 @@ def sweep(unfinished_keys: Callable[[], set[str]]) -> None:
 
 def _is_below_launcher() -> bool:
     """Whether only a library's code lies between two wrapped launchers."""
-    frames = [frame for frame, _ in traceback.walk_stack(sys._getframe())]
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))  # a list of them would be a cycle
     inner = itertools.takewhile(
         lambda frame: frame.f_globals is globals() or call_stack.is_library(frame.f_code), frames)
     return sum(frame.f_globals is vars(launcher_calls) and frame.f_code.co_name == "launcher"

@@ -63,13 +63,17 @@ def read_variables(frame: types.FrameType) -> dict[str, Any]:
 
 
 def value_of(frame: types.FrameType, name: str) -> object:
-    code, variables = frame.f_code, read_variables(frame)
-    if name not in variables:
+    """Refers to no other variable meanwhile, because the frame's own thread may be about to free one."""
+    code = frame.f_code
+    values = [value for index, slot_name in enumerate(slot_names(code)) if slot_name == name
+              for value in _state.frame_slot(frame, index)]
+    if not values:
         return frame.f_globals.get(name)
-    if name in code.co_cellvars + code.co_freevars and type(variables[name]) is types.CellType:
+    value = values[-1]
+    if name in code.co_cellvars + code.co_freevars and type(value) is types.CellType:
         with contextlib.suppress(ValueError):  # the cell is empty
-            return variables[name].cell_contents
-    return variables[name]
+            return value.cell_contents
+    return value
 
 
 def read_iterator(frame: types.FrameType, index: int) -> Any:

@@ -54,6 +54,13 @@ def _frames_from(frame: types.FrameType | None) -> Iterator[types.FrameType]:
         frame = frame.f_back
 
 
+def _frames_of_other_threads() -> dict[int, types.FrameType]:
+    """A variable with its own frame would be a cycle, which keeps the variables of all callers alive."""
+    running: dict[int, types.FrameType] = _state.current_frames()
+    del running[threading.get_ident()]
+    return running
+
+
 class Threads:
     """What the other threads can reach now. The kernel's own do not count, nor those that start again."""
 
@@ -61,11 +68,11 @@ class Threads:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
         self.standard: set[str] = set()  # the names of those that run only the standard library, as a pool's do
-        running = _state.current_frames()
+        running = _frames_of_other_threads()
         for thread in threading.enumerate():
             if service_threads.returns_with_owner(thread):
                 continue
-            if thread is not threading.current_thread() and thread.ident in running:
+            if thread.ident in running:
                 self._add(thread, list(_frames_from(running[thread.ident])))
         self._reachable.search()
 
@@ -136,7 +143,7 @@ def pool_result(save: Handlers, v: Any) -> How:
 
 def executor(save: Handlers, v: Any) -> How:
     """Its threads start when they are needed. Its count of idle ones can be too low, and so is not kept."""
-    running = _state.current_frames()
+    running = _frames_of_other_threads()
     workers = [thread for thread in list(v._threads) if thread.is_alive()]  # a finished one's ident is reused
     frames = [running[thread.ident] for thread in workers if thread.ident in running]
     attributes = {**vars(v), "_threads": set(), "_idle_semaphore": threading.Semaphore(0),

@@ -77,10 +77,8 @@ def _can_join_streams(writer: Any) -> bool:
 
 
 def _is_being_written(writer: Any) -> bool:
-    for frame in sys._current_frames().values():
-        if frame.f_globals.get("__name__") in MODULES and frame.f_locals.get("self") is writer:
-            return True
-    return False
+    return any(frame.f_globals.get("__name__") in MODULES and frame.f_locals.get("self") is writer
+               for frame in sys._current_frames().values())
 
 
 @contextlib.contextmanager
