@@ -439,6 +439,50 @@ def test_a_loss_that_recovers_has_not_diverged(cli):
     assert cli(*RUN, "--retry", "1").out == "done\n" and not events(cli)
 
 
+TRAINING = """
+import os, time
+def train(rate):
+    for step in range(80):
+        loss = 1 / (step + 1) if step < 10 or rate < 1 else float("nan")
+        time.sleep(0.05 if rate > 1 else 0.01)
+"""
+HEALTHY = {
+    "warm-up": """
+import time
+loss = float("nan")
+for step in range(90):
+    if step >= 80:
+        loss = 1 / step
+    time.sleep(0.05)
+""",
+    "sweep": TRAINING + "for rate in 0.1, 10, 0.01:\n    train(rate)\n",
+    "calls": TRAINING + "train(0.1)\ntrain(10)\n",
+    "seeds": TRAINING + "for i in range(2):\n    train([10, 0.1][i])\n"}
+
+
+@pytest.mark.parametrize("kind", quick_and_extended(list(HEALTHY), ["warm-up", "sweep"]))
+def test_an_expected_nan_stops_nothing(cli, kind):
+    (cli.work / "train.py").write_text(HEALTHY[kind] + "print('done')")
+    cli.env["REITOS_STATE_AUTOSAVE"] = "0.1"
+    assert cli(*RUN, "--retry", "1").out == "done\n" and not events(cli)
+
+
+def test_a_training_diverges_whatever_its_counter_is_called(cli):
+    (cli.work / "train.py").write_text("""
+import itertools, os, time
+def main():
+    for t in itertools.count():
+        loss = float("nan") if os.path.exists(os.environ["HOME"] + "/nan") else 1.0
+        time.sleep(0.02)
+main()
+""")
+    cli.env["REITOS_STATE_AUTOSAVE"] = "0.1"
+    process = cli.start(*RUN, "--retry", "1")
+    await_status(cli.data, lambda status: status.get("loss"))
+    (cli.home / "nan").touch()
+    assert "Stopped the run, because loss has been nan" in finish(process, 1)[1]
+
+
 @pytest.fixture
 def slurm(cli):
     """The job is task 3 of array 700, and has the array's own number. Returns the file with its time left."""

@@ -7,6 +7,7 @@ variables: the value stack of another thread's frame may hold freed objects.
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 import types
@@ -25,6 +26,8 @@ from reitos.state.pytorch import loader_steps
 
 STORES = "STORE_FAST", "STORE_NAME", "STORE_GLOBAL", "STORE_DEREF"
 CONSTANTS = "LOAD_CONST", "LOAD_SMALL_INT"
+LOADS = "LOAD_NAME", "LOAD_GLOBAL", "LOAD_ATTR", "LOAD_METHOD"
+TRAINING_COUNTERS = re.compile(r"(epoch|step|batch|iteration|iter|episode)(_(i|id|idx|index|num|no))?$")
 NB_INPLACE_ADD = 13  # the argument of BINARY_OP for +=
 FRAMES_MAX = 60
 CACHED_MAX = 256
@@ -171,6 +174,30 @@ def of_main_thread(code: CellCode) -> str:
     for each in [frame.f_code for frame, _ in running_places(code)]:
         loops_of(each)
     return _describe(running_places(code))
+
+
+def _count_uses(code: types.CodeType, name: str) -> int:
+    return sum(each.name in LOADS and each.argument == name for each in disassemble(code))
+
+
+def find_sweep_turn(code: CellCode) -> int | None:
+    """Returns None if the main thread is in the program's only training, as far as its code shows.
+
+    Otherwise that may be one of several, and the result is a number that changes when the next one starts.
+    """
+    caller = None
+    for frame, offset in running_places(code):
+        function = frame.f_code
+        if caller and _count_uses(caller.f_code, function.co_name) > 1:  # as in `train(0.1); train(0.01)`
+            return caller.f_lasti
+        if _ask_trainer(frame):
+            return None
+        for loop in _find_loops(function):
+            if offset in loop.offsets:
+                counter = "".join(loop.names[:1])
+                return None if TRAINING_COUNTERS.search(counter) else id(frame_reader.value_of(frame, counter))
+        caller = None if call_stack.is_library(function) else frame
+    return None
 
 
 def of_traceback(trace: types.TracebackType | None) -> str:

@@ -6,7 +6,11 @@ one confirm it. The store thins each series of savepoints by itself (state/commo
 keeps the end of the last one.
 
 A scaler skips steps, and a variable may be NaN until its first use. So if the program has a scaler, or its loss
-has never been finite, PyTorch's weights decide. A loss that cannot be read never counts.
+has never been finite, PyTorch's weights decide, and without those it has not diverged. A loss that cannot be
+read never counts.
+
+A sweep expects some of its trainings to diverge, and the next one starts with new weights. So if the outermost
+loop is not known to count epochs or steps, the iterations of that loop must be enough too.
 """
 
 from __future__ import annotations
@@ -39,9 +43,10 @@ class Divergence:
     def __init__(self, cell: RunningCell) -> None:
         self._cell = cell
         self._execution = cell.execution
-        self._was_finite = False
         self._loss: dict[str, Any] | None = None  # the first one that was not finite
         self._positions: list[str] = []  # at which it has not been since
+        self._turn: int | None = None  # of a loop that may be a sweep
+        self._turns = 0  # that have started since
         self._since = 0.0
         self._savepoints = 0  # likewise
         self._next_check = 0.0
@@ -89,10 +94,10 @@ class Divergence:
         if found is None:
             return
         if not isinstance(found["value"], str):
-            self._was_finite = True
+            self._execution.had_finite_loss = True
             self._loss = self._execution.divergence = None
             self._positions = []
-            self._savepoints = 0
+            self._savepoints = self._turns = 0
             return
         if self._loss is None:
             self._loss = found
@@ -101,22 +106,27 @@ class Divergence:
         is_new = position not in self._positions if position else is_at_boundary
         if is_new and len(self._positions) < ITERATIONS:
             self._positions.append(position)
-        if self._execution.divergence is None and self._has_lasted() and self._is_real(found):
+        turn = live_counters.find_sweep_turn(self._cell.code)
+        self._turns += turn != self._turn
+        self._turn = turn
+        if turn is not None and self._turns < ITERATIONS:
+            return
+        if self._execution.divergence is None and self._has_lasted() and self._is_real():
             self._confirm(found)
 
     def _has_lasted(self) -> bool:
         is_slow = time.monotonic() - self._since >= SLOW_S
         return len(self._positions) >= (SLOW_ITERATIONS if is_slow else ITERATIONS)
 
-    def _is_real(self, found: dict[str, Any]) -> bool:
+    def _is_real(self) -> bool:
         from reitos.state.pytorch import finite_weights
         if time.monotonic() < self._next_check:
             return False
         self._next_check = time.monotonic() + RECHECK_S
         weights = finite_weights.examine()
         if weights.are_finite is None:
-            return self._was_finite or found["name"] == "loss"
-        return not weights.are_finite or (self._was_finite and not weights.has_scaler)
+            return self._execution.had_finite_loss
+        return not weights.are_finite or (self._execution.had_finite_loss and not weights.has_scaler)
 
     def _confirm(self, found: dict[str, Any]) -> None:
         if self._savepoints < POINTS_MAX:

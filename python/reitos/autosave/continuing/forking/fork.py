@@ -47,7 +47,8 @@ from reitos.wording.messages import message
 
 TRACKERS = {"mlflow": "MLflow", "trackio": "Trackio", "comet_ml": "Comet", "neptune": "Neptune",
             "clearml": "ClearML", "aim": "Aim"}
-KEPT_FIELDS = "seconds", "loss_name"  # of the savepoint's record of files; see Execution.capture_files()
+# Of the savepoint's record of files; see Execution.capture_files().
+KEPT_FIELDS = "seconds", "loss_name", "had_finite_loss"
 
 
 def _read_written(checkout: Checkout, point: ForkPoint, version: int) -> dict[str, Any]:

@@ -172,6 +172,7 @@ class Execution:
         self._loss: dict[str, Any] | None = None  # at that boundary
         self.divergence: str | None = None  # a clause, for as long as its loss has diverged
         self.loss_name = ""  # the same for all its savepoints
+        self.had_finite_loss = False  # in any attempt
         self.last_taken: tuple[float, dict[str, Any]] | None = None  # the last exact one's time and progress
         self.origin: dict[str, object] | None = None  # what has started a script or a batch notebook
         self.read_last_line: Callable[[], str] = transcript.last_line if transcript else str
@@ -292,7 +293,8 @@ class Execution:
         self._written = self._files.capture(self.key)
         return {**self._written, "outputs": self._outputs.capture(self._written["signatures"]),
                 "host": os.uname().nodename, "delays": self.unsaved.capture(), "seconds": self.work.seconds,
-                "loss_name": self.loss_name, "attempts": self.describe_attempts()}
+                "loss_name": self.loss_name, "had_finite_loss": self.had_finite_loss,
+                "attempts": self.describe_attempts()}
 
     def resume_clocks(self, work: dict[str, float] | None, written: dict[str, Any] | None) -> None:
         """Measures from the savepoint that has just been loaded. Older savepoints lack either argument."""
@@ -300,6 +302,7 @@ class Execution:
         if written is None:
             return
         self.loss_name = written.get("loss_name", "")
+        self.had_finite_loss = written.get("had_finite_loss", False)
         log = self._files.find_log(written["log"])
         if work is None:  # only a job's first rank stores its clock there
             self.work.resume({"seconds": written.get("seconds", 0)})
