@@ -343,6 +343,44 @@ def test_sigterm_to_a_shell_script_takes_a_savepoint(cli, send):
     assert "Continuing" in done.err and not done.out.startswith("0\n")
 
 
+# A double of `accelerate launch` with one process. Its first argument is its patience after SIGTERM.
+IMPATIENT = f"""#!{PYTHON}
+import signal, subprocess, sys, threading
+worker = subprocess.Popen([sys.executable, *sys.argv[2:]], stderr=subprocess.PIPE)
+signal.signal(signal.SIGTERM, lambda *_: threading.Timer(float(sys.argv[1]), worker.kill).start())
+sys.stderr.buffer.write(worker.stderr.read())
+sys.exit(worker.wait() != 0)
+"""
+STOPPED_IN_STEP = """import os, time
+from reitos.kernel import kernel
+def work(seconds):
+    list(iter(lambda: time.sleep(0.01) or kernel.keeper.is_stopping(), True))
+    os.write(2, b"." * 100_000)  # more than a pipe holds
+    time.sleep(seconds)
+for step in range(3):
+    print(step, flush=True)
+    if step == 1:
+        work(SECONDS)
+"""
+
+
+@pytest.mark.parametrize("send, command", [
+    (os.kill, ["./accelerate", "0", "train.py"]),
+    (os.kill, ["bash", "-c", "trap 'kill -9 $!; exit 1' TERM; python train.py & wait; touch after"]),
+    pytest.param(os.kill, ["sh", "-c", "./accelerate 0 train.py; touch after"], marks=pytest.mark.extended),
+    pytest.param(os.killpg, ["./accelerate", "5", "train.py"], marks=pytest.mark.extended)],
+    ids=["launcher", "trap", "nested", "group"])
+def test_a_run_saves_before_its_launcher_acts_on_sigterm(cli, send, command):
+    seconds = "7" if send is os.killpg else "0.5"
+    write(cli, {"accelerate": IMPATIENT, "train.py": STOPPED_IN_STEP.replace("SECONDS", seconds)})
+    job = cli.start(*RUN, *command, start_new_session=True)
+    assert [job.stdout.readline() for _ in range(2)] == ["0\n", "1\n"]
+    send(job.pid, signal.SIGTERM)
+    assert "The same command continues" in job.communicate(timeout=DEADLINE)[1]
+    assert job.returncode != 0 and not (cli.work / "after").exists()
+    assert cli(*RUN, *command).out == "2\n"
+
+
 def test_each_signal_arrives_once(cli):
     write(cli, {"wait.py": "import signal as s\nwanted = s.SIGUSR1, s.SIGUSR2\n"
                            "s.pthread_sigmask(s.SIG_BLOCK, wanted)\nprint('ready', flush=True)\n"

@@ -32,13 +32,18 @@ def _find_option(arguments: list[str]) -> str:
     return ""
 
 
-def extend(arguments: list[str]) -> None:
-    """Leaves the launcher's real deadline in the environment. The user's own choice stays."""
+def find_allowed_seconds() -> int:
+    """Returns the longest time that a run may need after SIGTERM."""
     allowed = os.environ.get("REITOS_STOP_TIMEOUT") or ""
     if not allowed and "SLURM_JOB_ID" in os.environ:  # Slurm ends the job in time itself
         allowed = str(JOB_NOTICE_MAX_S)
-    if not allowed.isdecimal() or int(allowed) <= DEFAULT_S:
-        allowed = ""
+    return max(int(allowed), DEFAULT_S) if allowed.isdecimal() else DEFAULT_S
+
+
+def extend(arguments: list[str]) -> None:
+    """Leaves the launcher's real deadline in the environment. The user's own choice stays."""
+    seconds = find_allowed_seconds()
+    allowed = str(seconds) if seconds > DEFAULT_S else ""
     chosen = _find_option(arguments) or os.environ.get(VARIABLE) or allowed
     if chosen and _reads_variable():
         os.environ[VARIABLE] = chosen

@@ -75,14 +75,20 @@ static bool has_reached(pid_t child, int witness, int number)
     return has_it && getpgid(child) == getpgrp();
 }
 
-static void relay(pid_t child, int witness, int number, struct command_end *end)
+static void relay(const struct command_process *command, pid_t child, int witness, int number,
+                  struct command_end *end)
 {
+    bool is_relayed = !has_reached(child, witness, number);
+    bool may_suspend = number == SIGTERM && command->on_sigterm;
     end->was_signalled = true;
     end->was_terminated |= number == SIGTERM;
-    if (has_reached(child, witness, number))
-        return;
-    kill(child, number);
-    end->relayed_sigterm |= number == SIGTERM;
+    end->relayed_sigterm |= number == SIGTERM && is_relayed;
+    if (may_suspend)
+        command->on_sigterm(command->arg, is_relayed);
+    if (is_relayed)
+        kill(child, number);
+    if (may_suspend)
+        kill(child, SIGCONT);
 }
 
 /* Reaps the children that have exited, which include adopted orphans. Returns whether `child` is
@@ -109,7 +115,7 @@ static void await_end(const struct command_process *command, pid_t child, int wi
         if (number == SIGCHLD && reap(child, &end->status))
             return;
         if (number > 0 && number != SIGCHLD)
-            relay(child, witness, number, end);
+            relay(command, child, witness, number, end);
         if (number < 0 && errno == EAGAIN) {
             command->on_long_run(command->arg);
             limit = NULL;

@@ -15,6 +15,8 @@ struct command_process {
     void (*on_long_run)(void *arg); /* once, when the command has run for `patience_s` */
     void *arg;
     void (*on_start)(void *arg); /* after the last fork(), so it may start threads */
+    /* Optional; it may suspend the command, which is resumed once it has the signal. */
+    void (*on_sigterm)(void *arg, bool is_relayed);
 };
 
 struct command_end {

@@ -40,6 +40,7 @@
     "env +-i |(env +-u *|unset +([[:alnum:]_]+ +)*)PYTHONPATH)"
 
 struct job {
+    const struct cli *cli;
     char *attempt; /* this process's own folder, inside the job's */
     bool has_warned;
     bool is_paused; /* a step has ended the command; see python/reitos/script/pausing */
@@ -263,6 +264,30 @@ static void start_recording(void *arg)
     script_footprint_start(((struct job *)arg)->footprint);
 }
 
+/* Runs a module of the package to its end. Each of its waits has a deadline. */
+static int run_module(const struct cli *c, const char *name, const char *const *args,
+                      int *ret_status, struct err *e)
+{
+    struct paths paths;
+    paths_find(&paths, &c->conf);
+    struct python_module module = {
+        .python = paths.python, .name = name, .args = args, .isolated = true};
+    struct child child = {.input = "/dev/null", .timeout_s = CHILD_NO_DEADLINE};
+    int rc = python_module_run(&module, child, ret_status, e);
+    paths_free(&paths);
+    return rc;
+}
+
+static void stop_runs_first(void *arg, bool is_relayed)
+{
+    const struct job *job = arg;
+    const char *args[] = {job->attempt, is_relayed ? "relayed" : "", NULL};
+    struct err e = {0};
+    int ignored;
+    if (run_module(job->cli, "reitos.script.steps.runs_first", args, &ignored, &e) < 0)
+        fprintf(stderr, "reitos: Cannot signal the runs before their launcher: %s\n", e.msg);
+}
+
 static int run_hooked(const struct cli *c, struct job *job, struct command_end *ret, struct err *e)
 {
     const char *old = sys.env("PYTHONPATH") ? sys.env("PYTHONPATH") : "";
@@ -273,8 +298,8 @@ static int run_hooked(const struct cli *c, struct job *job, struct command_end *
     autofree char *path = xasprintf("PYTHONPATH=%s%s%s", hook, *old ? ":" : "", old);
     autofree char *attempt = xasprintf("REITOS_JOB=%s", job->attempt);
     autofree char **environment = make_environment(path, attempt);
-    struct command_process command = {c,   environment,    PATIENCE_S, warn_unless_hooked,
-                                      job, start_recording};
+    struct command_process command = {c,   environment,     PATIENCE_S,     warn_unless_hooked,
+                                      job, start_recording, stop_runs_first};
     warn_of_lost_hook(c, job);
     warn_of_ignored_hook(c, job);
     autofree char *name = name_in_usage(c);
@@ -286,7 +311,6 @@ static int run_hooked(const struct cli *c, struct job *job, struct command_end *
 static void end_attempt(const struct cli *c, const struct job *job, struct command_end end,
                         int64_t seconds)
 {
-    struct paths paths;
     struct err e = {0};
     int ignored;
     autofree char *name = name_job(c);
@@ -303,31 +327,16 @@ static void end_attempt(const struct cli *c, const struct job *job, struct comma
         notify = "";
     }
     const char *args[] = {job->attempt, status, signalled, name, duration, notify, NULL};
-    paths_find(&paths, &c->conf);
-    struct python_module module = {.python = paths.python,
-                                   .name = "reitos.script.steps.job_end",
-                                   .args = args,
-                                   .isolated = true};
-    struct child child = {.input = "/dev/null", .timeout_s = CHILD_NO_DEADLINE}; /* has its own */
-    if (python_module_run(&module, child, &ignored, &e) < 0)
+    if (run_module(c, "reitos.script.steps.job_end", args, &ignored, &e) < 0)
         fprintf(stderr, "reitos: Cannot clean up %s: %s\n", job->attempt, e.msg);
-    paths_free(&paths);
 }
 
 /* Records the step that --from means. Returns 0, the exit code of a refusal, or an error. */
 static int find_step_to_go_back(const struct cli *c, const struct job *job, struct err *e)
 {
-    struct paths paths;
     int status = 0;
     const char *args[] = {job->attempt, cli_value(c, "from"), NULL};
-    paths_find(&paths, &c->conf);
-    struct python_module module = {.python = paths.python,
-                                   .name = "reitos.script.back.of_job",
-                                   .args = args,
-                                   .isolated = true};
-    struct child child = {.input = "/dev/null", .timeout_s = CHILD_NO_DEADLINE}; /* has its own */
-    int rc = python_module_run(&module, child, &status, e);
-    paths_free(&paths);
+    int rc = run_module(c, "reitos.script.back.of_job", args, &status, e);
     if (rc >= 0 && status == 0)
         return 0;
     end_attempt(c, job, (struct command_end){.status = W_EXITCODE(REFUSED, 0)}, 0);
@@ -373,7 +382,7 @@ static int exec_dry_run(const struct cli *c, struct err *e)
 
 int run_job(const struct cli *c, struct err *e)
 {
-    struct job job = {0};
+    struct job job = {.cli = c};
     int rc = run_script_check_options(c, e);
     if (rc >= 0 && cli_given(c, "fork") && !run_choice_starts_python(c))
         return err_set(e, ERR_INVALID, MSG_FORK_OF_COMMAND_TEXT);
