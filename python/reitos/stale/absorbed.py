@@ -62,9 +62,19 @@ def _absorb_inputs(continued: Cell, interlude: set[Cell], done: set[Cell]) -> To
         found, expected = continued.before.get(name), writer.outputs[name]
         if writer in interlude or (writer in done and continued.before_interlude.get(name) == expected):
             continued.before[name] = expected
-            if found != expected and name.isidentifier():
+            if found != expected and name.isidentifier() and not _was_left_out(name, continued.execution):
                 adjusted[name] = found
     return adjusted
+
+
+def _was_left_out(name: str, continued: Execution | None) -> bool:
+    """Returns whether a variable has returned to the savepoint, as a model does that was only evaluated.
+
+    Without consent, a variable that the loop changes too takes only the entries that a later cell has set.
+    """
+    if continued is None or continued.has_consent or name not in continued.changed:
+        return False
+    return all(setting.owner != name for run in continued.interlude for setting in run.syntax.settings)
 
 
 def _take_over(continued: Cell, adjusted: Tokens, below: Sequence[Cell]) -> None:

@@ -79,6 +79,7 @@ def add_interludes(runs: list[tuple[Run, Execution]], parse: Callable[[str], Cel
         if run.commands and not run.commands[-1].as_saved:
             first = min(command.savepoint for command in run.commands)
             execution.interlude = [each for version, each in by_version.items() if version > first]
+            execution.has_consent = any(command.accepted or command.rerun for command in run.commands)
             for version, source in _find_accepted_edits(run.commands).items():
                 if version in by_version:
                     edit = _apply_edit(by_version[version], parse(source), execution)

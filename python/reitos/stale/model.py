@@ -32,6 +32,7 @@ class Execution:
     seconds: float  # including the attempts that it has continued
     # If it has continued from a savepoint: the runs since then, whose changes its plan has taken over.
     interlude: list[Execution] = field(default_factory=list)
+    has_consent: bool = False  # it has continued with `--apply` or `--rerun`
 
 
 @dataclass(eq=False)

@@ -15,6 +15,7 @@ QUICK = {
     "cell-settings": (*range(9), 162),  # the last one has a time stamp, and cannot run the old set-up
     "script-settings": (0, 1, 5, 6, 285),  # 5 deletes a file that the set-up needs; 285 edits a comprehension
     "script-back": (0, 1),
+    "cell-looks": range(4),
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module, in a package without __init__.py
 }
@@ -60,6 +61,11 @@ def test_many_changed_runs_equal_plain_python_or_stop(users, seeds):
 @pytest.mark.extended
 def test_many_scripts_that_go_back_equal_plain_python_or_stop(users):
     check_seeds(users, dict.fromkeys(range(2, 30), "script-back"))
+
+
+@pytest.mark.extended
+def test_many_looks_change_nothing(users):
+    check_seeds(users, dict.fromkeys(range(4, 40), "cell-looks"))
 
 
 @pytest.mark.parametrize("seeds", quick_and_extended([range(6), *EXTENDED[:4]], [range(6)]), ids=str)

@@ -12,7 +12,7 @@ from reitos.state.common import waiting
 from reitos.state.common.timers import timers
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.column_memory import Call
-from reitos.state.objects.field_rules import OPAQUE, FieldRule
+from reitos.state.objects.field_rules import OPAQUE, RECORDER, FieldRule
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("keras", tested="3.16")
@@ -29,10 +29,18 @@ adapter.process_state(f"{PY_DATASETS}._*")  # the pools of workers
 # Its reducer builds new parts, so the parts that other variables hold would no longer belong to it.
 adapter.ignore_reducer("keras.src.saving.keras_saveable.KerasSaveable")
 
+# A model makes these on first use, or they have the id() of its parts.
+CACHES = ("train_function", "test_function", "predict_function", "_eval_epoch_iterator", "_nodes",
+          "_trainable_variables_indices", "_weight_decay_by_var_key",
+          "_self_unconditional_checkpoint_dependencies", "_self_unconditional_dependency_names")
 FIELD_RULES = {
-    **dict.fromkeys(["Tracker", "Node", "KerasTensor"], OPAQUE),
+    **dict.fromkeys(["Node", "KerasTensor"], OPAQUE),
+    "Tracker": FieldRule(is_opaque=True, traces_of_use=("stored_ids",)),
     "KerasSaveable": FieldRule(ignored=("name", "_path", "_parent_path", "_nodes", "_self_tracked_trackables",
-                                        "_auto_config", "_batch_shape", "_build_shapes_dict", "output_names")),
+                                        "_auto_config", "_batch_shape", "_build_shapes_dict", "output_names"),
+                               traces_of_use=CACHES),
+    "Metric": RECORDER,
+    "SeedGenerator": RECORDER,
     "TFEpochIterator": FieldRule(ignored=("_distributed_dataset",)),
 }
 

@@ -8,7 +8,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.objects import findings
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.built_in import BuiltIn
-from reitos.state.objects.field_rules import OPAQUE, FieldRule
+from reitos.state.objects.field_rules import OPAQUE, RECORDER, FieldRule
 from reitos.state.pytorch import launchers, lightning_signals
 from reitos.wording.stored_reasons import stored_reason
 
@@ -24,7 +24,11 @@ lightning_signals.follow(adapter, SIGNALS, "lightning.pytorch")
 
 FIELD_RULES = {
     **dict.fromkeys(["_ResultCollection", "_LoggerConnector", "_BaseProgress", "_SignalConnector"], OPAQUE),
-    "Trainer": FieldRule(ignored=("_train_start_time", "_last_val_time")),
+    **dict.fromkeys(["Callback", "Logger", "Profiler", "_EvaluationLoop", "_PredictionLoop"], RECORDER),
+    "_FitLoop": FieldRule(traces_of_use=("_combined_loader", "_data_source")),
+    "LightningModule": FieldRule(traces_of_use=("_metric_attributes", "_current_fx_name", "_trainer")),
+    "Trainer": FieldRule(ignored=("_train_start_time", "_last_val_time"),
+                         traces_of_use=("state", "_last_val_time", "_logger_connector", "_signal_connector")),
 }
 
 

@@ -94,8 +94,9 @@ FIELD_RULES = {
     "FileWriter": OPAQUE,
     "_TorchDynamoContext": OPAQUE,
     "DataLoader": FieldRule(ignored=("_iterator",)),
-    "Optimizer": FieldRule(ignored=("step",)),
-    "Module": FieldRule(traces_of_use=("training", "_buffers")),
+    "Optimizer": FieldRule(ignored=("step",), traces_of_use=("step",)),
+    "Module": FieldRule(traces_of_use=("training",)),
+    "_NormBase": FieldRule(traces_of_use=("_buffers",)),  # running statistics, if eval() was not called first
     "Tensor": FieldRule(traces_of_use=("grad",)),
     "Parameter": FieldRule(only=("requires_grad",)),
 }

@@ -1,7 +1,7 @@
 """Transformers."""
 
 from __future__ import annotations
-from reitos.state.objects.field_rules import FieldRule
+from reitos.state.objects.field_rules import RECORDER, FieldRule
 
 import math
 from typing import Any
@@ -15,7 +15,12 @@ adapter = BuiltIn("transformers", tested="5.27", oldest="4.47")
 
 JAPANESE = "transformers.models.bert_japanese.tokenization_bert_japanese"
 
-FIELD_RULES = {"TrainingArguments": FieldRule(ignored=("logging_dir",))}
+FIELD_RULES = {
+    "TrainingArguments": FieldRule(ignored=("logging_dir",)),
+    "Trainer": FieldRule(traces_of_use=("state", "accelerator", "_memory_tracker", "_eval_dataloaders")),
+    "CallbackHandler": FieldRule(traces_of_use=("eval_dataloader",)),
+    "TrainerCallback": RECORDER,
+}
 
 
 @adapter.progress("transformers.trainer.Trainer")

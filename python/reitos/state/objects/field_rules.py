@@ -25,9 +25,14 @@ class FieldRule(NamedTuple):
     wrapped_in: str = ""  # the entry of a wrapper's pickled state that stands for `__wrapped__`
 
 
+ALL_BUT_OPTIONS = "*"  # as a trace of use: each attribute that is not named like a parameter of the constructor
 OPAQUE = FieldRule(is_opaque=True)
+RECORDER = FieldRule(traces_of_use=(ALL_BUT_OPTIONS,))  # it counts or shows what a model does
 WITHOUT_ADAPTER = {"argparse": {"_ActionsContainer": OPAQUE, "Action": OPAQUE},
                    "omegaconf": {"Node": FieldRule(ignored=("_flags_cache",))},
+                   "peft": {"BaseTuner": FieldRule(traces_of_use=(
+                       "prepare_inputs_for_generation", "_prepare_encoder_decoder_kwargs_for_generation"))},
+                   "torchmetrics": {"Metric": RECORDER},
                    "torchvision": {"DatasetFolder": FieldRule(ignored=("extensions",))}}
 
 
@@ -44,7 +49,9 @@ def find(lineage: frozenset[str]) -> FieldRule:
     for base in sorted(lineage):
         package, _, name = base.partition(".")
         if rule := _rules_of(package).get(name):
-            combined = combined._replace(**{key: value for key, value in rule._asdict().items() if value})
+            given = {key: value for key, value in rule._asdict().items() if value}
+            given["traces_of_use"] = combined.traces_of_use + rule.traces_of_use
+            combined = combined._replace(**given)
     return combined
 
 

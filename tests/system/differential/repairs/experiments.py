@@ -35,6 +35,12 @@ class Dataset:
 class Model:
     def __init__(self, width, initial):
         self.weights, self.steps = [[initial] * width], 0
+        self.is_training, self.sizes = True, []
+    def predict(self, xs):
+        self.is_training = False
+        self.sizes.append(len(xs))
+        self.outputs = [sum(self.weights[0]) * x + random.random() for x in xs]
+        return self.outputs
     def state_dict(self):
         return {'weights': self.weights}
 class Optimizer:

@@ -11,6 +11,7 @@ FAMILIES = {
     "cell-settings": habit_sessions.generate,
     "script-settings": functools.partial(habit_sessions.generate, is_script=True),
     "script-back": habit_sessions.generate_going_back,
+    "cell-looks": habit_sessions.generate_looking,
     "cell-unedited": functools.partial(habit_sessions.generate, is_edited=False),
     "script-unedited": functools.partial(habit_sessions.generate, is_script=True, is_edited=False),
     "cell-code": sessions.generate,

@@ -55,6 +55,8 @@ def check_ending(output, cues):
         expected = KILLED
     elif cues.fail:
         expected = "MemoryError"
+    elif cues.pause:
+        expected = "CellPaused"
     if output.error.partition(":")[0] != expected:
         raise Failure(f"the run ended with {output.error or 'no error'}, after {printed(output.stdout)[-1:]}")
 

@@ -31,6 +31,8 @@ class Round:
         if self.order in GOING_BACK:  # enough later savepoints that only the timeline keeps the first
             saves = tuple(range(self.saved, self.saved + 4))
             return Cues(saves, kill=saves[-1] + 1 if self.order == "back after a kill" else None)
+        if self.order == "pause":
+            return Cues(pause=self.saved)
         if self.order == "kill":
             return Cues((self.saved,), kill=self.saved + 1)
         return Cues((self.saved,), fail=self.saved + 2)
@@ -134,3 +136,14 @@ def generate_going_back(seed):
     session = generate(seed, is_script=True)
     first = replace(session.rounds[0], order=GOING_BACK[seed % 2])
     return replace(session, rounds=(first, *session.rounds[1:]))
+
+
+def generate_looking(seed):
+    """Returns a notebook's session in which a later cell only looks. A pause leaves no step after the savepoint."""
+    random = Random(f"{seed} looking")
+    experiment = replace(experiments.generate(random, is_script=False), layout=("long cell", "apart")[seed % 2],
+                         host=random.choice([host for host in experiments.HOSTS if host != "main"]))
+    order = ("pause", "error")[seed // 2 % 2]
+    only = Round("a later cell only looks", habits.look(experiment, random), random.randint(1, 7), order,
+                 "the edited cell", (), ASK_FIRST)
+    return Session(experiment, (only,), "metadata")

@@ -197,6 +197,13 @@ def later_alias(experiment, random):
     return Edit(experiment, (statement,), new_cell=statement)
 
 
+def look(experiment, random):
+    """The model changes its mode and its caches, and draws random numbers. None of that may reach the run."""
+    cell = random.choice(("model.predict(held_out)", "print(model.predict(features), optimizer.velocity)",
+                          "for part in loader:\n    model.predict([pair[0] for pair in part])"))
+    return Edit(experiment, ("",), UNASKED, cell)
+
+
 HABITS = {f"new {name}": functools.partial(setting, name) for name in FIELDS} | {
     habit.__name__.replace("_", " "): habit for habit in (
         two_settings, added_callback, rescaled_data, corrected_preparation, corrected_sample, deleted_sample,

@@ -29,7 +29,7 @@ def end_of(step):
     for source in later_cells.get(str(step), ()):
         exec(source, vars(sys.modules["__main__"]))
     if PLAN:
-        from autosave_cues import kill_now, save_now
+        from autosave_cues import kill_now, pause_now, save_now
 
         plan = json.loads(os.readlink(PLAN))
         print("in run", plan["run"])  # tells new output from that which a savepoint held
@@ -37,6 +37,8 @@ def end_of(step):
             kill_now()
         if step == plan["fail"]:
             raise MemoryError
+        if step == plan["pause"]:
+            pause_now()
         if step in plan["saves"]:
             save_now()
 

@@ -34,11 +34,12 @@ DAMAGE = "Stopped: in repeated step "
 
 @dataclass(frozen=True)
 class Cues:
-    """The steps after which a run takes a savepoint, is killed, or raises MemoryError."""
+    """The steps after which a run takes a savepoint, is killed, raises MemoryError, or is paused."""
 
     saves: tuple = ()
     kill: int | None = None
     fail: int | None = None
+    pause: int | None = None
 
 
 def write_source(path, source):

@@ -12,7 +12,7 @@ from typing import Any
 
 from reitos.autosave.continuing.comparing import containers
 from reitos.state.common import reflection
-from reitos.state.objects import field_rules
+from reitos.state.objects import field_rules, reach
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 SCALAR_IDS = frozenset(map(id, SCALARS))  # a metaclass may refuse to be hashed
@@ -101,6 +101,11 @@ def is_weight(value: Any) -> bool:
     if is_a(value, "torch.Parameter", "keras.Variable"):
         return True
     return is_a(value, "torch.Tensor") and bool(value.requires_grad and value.is_leaf)
+
+
+def holds_weights(value: object) -> bool:
+    """Returns whether the value is a weight or leads to one, as a model, an optimizer or a trainer does."""
+    return any(map(is_weight, reach.Traversal().visit(value)))
 
 
 def is_iterator(value: object) -> bool:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos import _state
-from reitos.autosave.continuing.comparing import arrays, containers, fields, kinds, shortcuts
+from reitos.autosave.continuing.comparing import arrays, containers, fields, kinds, shortcuts, traces
 from reitos.autosave.continuing.comparing.comparison import Comparison, Field, Pair
 from reitos.autosave.continuing.comparing.fields import ATTRIBUTE, FIXED, Key
 from reitos.autosave.continuing.comparing.outline import Form, Node
@@ -82,6 +82,8 @@ def _read(value: Any) -> tuple[object, dict[Key, Any]]:
         return value, {}
     if arrays.is_dense(value):
         return value, {(ATTRIBUTE, name): part for name, part in arrays.attributes(value).items()}
+    if kinds.is_a(value, "keras.Variable"):  # the class of its tensor depends on where it was created
+        return value.numpy(), {(ATTRIBUTE, "_trainable"): value.trainable}
     if type(value) is tuple and len(value) > SLICE_ITEMS:
         return _read_container(value)
     if kinds.is_plain(value) and not fields.attributes(value):
@@ -120,8 +122,8 @@ class _LiveNode(Node):
 class _LazyOutline:
     """The nodes of any values, each made at its first use."""
 
-    def __init__(self, namespace: dict[str, Any], ignores_use: bool) -> None:
-        self._namespace = namespace
+    def __init__(self, comparer: LiveComparer, ignores_use: bool) -> None:
+        self._comparer = comparer
         self._ignores_use = ignores_use
         self.values: dict[int, Any] = {}  # by number, which is the id()
         self._nodes: dict[int, Node] = {}
@@ -144,16 +146,18 @@ class _LazyOutline:
     def _describe(self, value: object) -> Node:
         node = _LiveNode(Form.OBJECT, f"{type(value).__module__}.{type(value).__qualname__}", "")
         try:
-            node.value, parts = _read(value)
+            if self._ignores_use and kinds.is_a(value, "keras.KerasSaveable"):  # its pickle is one archive
+                parts = fields.read_all(value)
+            else:
+                node.value, parts = _read(value)
         except Exception:  # a library may refuse to pickle an object in any way
             if not kinds.has_only_attributes(value):
-                node.value = _saved_digest(value, self._namespace)
+                node.value = _saved_digest(value, self._comparer.namespace)
                 node.form = Form.UNREAD if node.value is None else Form.DATA
                 return node
             parts = fields.read_all(value)
         if self._ignores_use:
-            for name in kinds.rule_for(value).traces_of_use:
-                parts.pop((ATTRIBUTE, name), None)
+            parts = traces.leave_out(value, parts, self._comparer.edited)
         node.parts = {key: self.add(part) for key, part in parts.items()}
         return node
 
@@ -209,10 +213,13 @@ class LiveComparer:
 
     `variable_of` returns the savepoint's value for that of a present variable, and any other as it is. Inside
     another object, such a value counts as equal to the savepoint's: its changes are not those of its holders.
+    `edited` are the attributes that the user's statements have set, which therefore are no traces of use.
     """
 
-    def __init__(self, namespace: dict[str, Any], variable_of: Callable[[object], object]) -> None:
-        self._namespace = namespace
+    def __init__(self, namespace: dict[str, Any], variable_of: Callable[[object], object],
+                 edited: frozenset[str] = frozenset()) -> None:
+        self.namespace = namespace
+        self.edited = edited
         self.variable_of = variable_of
 
     def are_equal(self, a: object, b: object, ignores_use: bool = False, must_read_all: bool = False) -> bool:
@@ -225,7 +232,7 @@ class LiveComparer:
             return False
         if shortcuts.are_same_samples(a, b):
             return True
-        comparison = _LiveComparison(_LazyOutline(self._namespace, ignores_use), a, b, self)
+        comparison = _LiveComparison(_LazyOutline(self, ignores_use), a, b, self)
         if any(comparison.walk(is_depth_first=True)):
             return False
         return not (must_read_all and comparison.unread)
@@ -240,7 +247,7 @@ class LiveComparer:
             old, new = (types.SimpleNamespace(**fields.data_members(each)) for each in (old, new))
         if _is_plainly_equal(old, new):
             return
-        comparison = _LiveComparison(_LazyOutline(self._namespace, True), old, new, self)
+        comparison = _LiveComparison(_LazyOutline(self, True), old, new, self)
         seen = set()
         for field in comparison.walk(is_depth_first=True):
             if ORDER in (field.key, comparison.reached_by.get(field.holders, field).key):

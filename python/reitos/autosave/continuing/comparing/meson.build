@@ -15,6 +15,7 @@ module_files = files(
   'pipeline_graphs.py',
   'scopes.py',
   'shortcuts.py',
+  'traces.py',
 )
 foreach f : module_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection
 
 from reitos.autosave.continuing.comparing import fields
 from reitos.autosave.continuing.comparing.paths import FieldPath
-from reitos.autosave.continuing.merge import rerun
+from reitos.autosave.continuing.merge import rerun, statements
 from reitos.autosave.continuing.merge.frame_locals import FrameLocals
 from reitos.autosave.continuing.merge.loop_code import LoopCode, Position
 from reitos.autosave.continuing.merge.outcome import Outcome, Present
@@ -143,6 +143,11 @@ class LaterChanges:
         if self._code is None:
             self._code = LoopCode(self.savepoint["cell"]["source"], position, self._host)
             self._code.note_created(self.history.unsaved_before)
+            for step in self.history.merged_steps():
+                for cell in step.executed():
+                    for statement in statements.of_cell(cell["cell"]["source"], self._host):
+                        for path in statement.stores | statement.receivers:
+                            self._code.edited_later |= set(path[1:])
         return self._code
 
     def merge(self, position: Position | None, pinned: Collection[str] = ()) -> None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos.analysis.names import GLOBAL_STORES, codes, instructions
+from reitos.autosave.continuing.comparing import kinds, traces
 from reitos.state.common.host import Host
 from reitos.state.common.reflection import DICT, is_a
 from reitos.state.frames import definitions
@@ -145,6 +146,7 @@ class LoopCode:
         self.augmented = stored_by(loops) - replaced  # only as in `weights -= step`, which keeps the object
         self.created = stored_by(done) - self.assigned  # once, before the loop
         self.operated_on = self._find_operands(running)
+        self.edited_later: frozenset[str] = frozenset()  # the attributes that later cells set, or call a method of
         self._literals = {node.targets[0].id: node.value for node in done
                           if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)}
         for index, saved in enumerate(position["functions"] if position else ()):
@@ -166,6 +168,19 @@ class LoopCode:
     def note_created(self, names: set[str]) -> None:
         """Counts variables as made by the cell, because their earlier values are just as unknown."""
         self.created |= names - self.assigned
+
+    def has_created_learner(self, name: str, value: object) -> bool:
+        """Returns whether the cell has created a variable whose object its loop may train.
+
+        No version has that object from before the loop. After an interrupt, none has it from a later step
+        either, so a comparison would find that the loop leaves it alone.
+        """
+        if name not in self.created:
+            return False
+        if kinds.is_own(type(value)) and not kinds.is_settings(value):
+            if name in self.operated_on or traces.find(value):
+                return True
+        return kinds.holds_weights(value)
 
     def _assigned_by_functions(self, namespace: dict[str, Any], position: Position | None) -> set[str]:
         """Returns the variables that the functions which the cell uses assign as globals."""

@@ -47,7 +47,7 @@ class Observer:
         self.saved = dict(namespace)
         pairs = {id(value): namespace[name] for name, value in self.present.items()
                  if name in namespace and not kinds.is_plain(value)}
-        self._comparison = LiveComparer(namespace, lambda value: pairs.get(id(value), value))
+        self._comparison = LiveComparer(namespace, lambda value: pairs.get(id(value), value), code.edited_later)
         self._is_trained: dict[str, bool] = {}
 
     def _load(self, version: int, name: str) -> object:
@@ -87,6 +87,8 @@ class Observer:
             return True
         if kinds.is_immutable(self.saved.get(name)):
             return False
+        if self._code.has_created_learner(name, self.saved.get(name)):
+            return True
         if name not in self._is_trained:
             others = (self._load(version, name) for version in self._loop_versions(name))
             self._is_trained[name] = not all(self._comparison.are_equal(other, self.saved[name])

@@ -49,12 +49,13 @@ def _set_bases(cls: type, bases: tuple[type, ...]) -> None:
 class References:
     """The savepoint's counterpart of each present object that has one."""
 
-    def __init__(self, namespace: dict[str, Any], replaced_keys: set[object]) -> None:
-        """`replaced_keys` are the attributes and keys to which the loop assigns new objects."""
+    def __init__(self, namespace: dict[str, Any], replaced_keys: set[object],
+                 edited: frozenset[str] = frozenset()) -> None:
+        """The loop assigns new objects to the `replaced_keys`, and later cells have set the `edited` ones."""
         self._replaced_keys = replaced_keys
         self._replaced: set[int] = set()  # the present objects at or below those keys
         self._viewed: dict[int, list[tuple[object, object]]] = {}  # (present, saved), by views.memory_of()
-        self.comparer = LiveComparer(namespace, self.variable_of)
+        self.comparer = LiveComparer(namespace, self.variable_of, edited)
         self._variables: dict[int, tuple[object, object]] = {}  # id(present) -> (present, saved)
         self._inner: dict[int, tuple[object, object]] = {}
         self._split: set[int] = set()  # saved objects that correspond to several present ones

@@ -17,7 +17,7 @@ from reitos.autosave.continuing.comparing.live import UNKNOWN
 from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.merge.outcome import Kept
 from reitos.autosave.continuing.merge.references import References
-from reitos.state.common.reflection import ABSENT, is_a
+from reitos.state.common.reflection import ABSENT
 
 DEPTH_MAX = 50  # below it, an object is replaced as a whole
 
@@ -87,10 +87,17 @@ class ThreeWayMerge:
             return saved
         if not self.has_loop_changed(path, value):
             return self._take(path, saved, new)
-        if not self._comparer.are_equal(saved, new):
-            is_use = kinds.is_random_generator(saved) or self._comparer.are_equal(base, new, ignores_use=True)
-            self._note_conflict(path, is_use)
+        self.leave_as_saved(path, saved, base, new)
         return saved
+
+    def leave_as_saved(self, path: FieldPath, saved: object, base: object, new: object) -> None:
+        """Records a conflict with the loop. It is incidental if the cells have only used the object."""
+        if self._comparer.are_equal(saved, new):
+            return
+        if base is UNKNOWN:  # it is too large to load
+            base = saved
+        is_use = kinds.is_random_generator(saved) or self._comparer.are_equal(base, new, ignores_use=True)
+        self._note_conflict(path, is_use)
 
     def merge_members(self, path: FieldPath, value: Versions) -> None:
         """Merges the data of a class or function, field by field."""
@@ -166,7 +173,8 @@ class ThreeWayMerge:
         """Gives `saved` the contents of `new`, or else returns what replaces it."""
         if self._is_only_used(saved, new):
             self._note_conflict(path, True)
-        elif not kinds.is_same_kind(saved, new) or is_a(saved, dict):  # the keys of such a dict are objects
+        elif not kinds.is_same_kind(saved, new) or kinds.is_a(saved, "builtins.dict", "keras.KerasSaveable"):
+            # The keys of such a dict are objects, and the compiled functions of Keras only work on `new`.
             return self.replace(path, saved, new)
         elif kinds.has_only_attributes(saved):
             self._merge_fields(path, Versions(saved, saved, saved, new))

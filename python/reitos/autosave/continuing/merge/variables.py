@@ -77,7 +77,7 @@ class VariableMerge:
         self._assigned: set[str] = set()  # by the step that is being applied
         self._intended: set[FieldPath] = set()  # the conflicts that were more than incidental in some step
         self._scratch: set[str] = set()  # the variables of the running loops, and of the loops in a step
-        self.references = References(host.namespace, code.replaced_keys())
+        self.references = References(host.namespace, code.replaced_keys(), code.edited_later)
         self.outcome = Outcome()
         self._comparer = self.references.comparer
         assigned = {name for step in history.steps if isinstance(step, Cells) for name in step.assigned()}
@@ -145,6 +145,8 @@ class VariableMerge:
         """Returns a variable from before the unfinished cell, or UNKNOWN for an object that it has changed."""
         saved = self._values[name]
         parent = self._history.parent
+        if self._code.has_created_learner(name, saved):
+            return UNKNOWN
         if name in self._code.created or not self._stored.find_change(parent, self._savepoint, name):
             return saved
         has_same_record = name not in self._stored.differing(parent, self._savepoint)
@@ -336,9 +338,9 @@ class VariableMerge:
     def _keep_saved(self, merge: ThreeWayMerge, step: Cells, name: str, new: object) -> object:
         """Returns the saved value, and records a conflict if the cells have really changed it."""
         saved = self._values[name]
-        if not self._comparer.are_equal(self._compared_value(step.base, name), new):
-            if not self._comparer.are_equal(saved, new):
-                merge.conflicts.append(FieldPath(name))
+        base = self._compared_value(step.base, name)
+        if not self._comparer.are_equal(base, new):
+            merge.leave_as_saved(FieldPath(name), saved, base, new)
         return saved
 
     def _merge_assignment(self, merge: ThreeWayMerge, step: Cells, name: str, new: object,
@@ -373,7 +375,9 @@ class VariableMerge:
         """Records that the loop's value of a variable stays, although the cells have left it as `new`."""
         self._redirect_holders(name, new)
         merge.conflicts.append(FieldPath(name))
-        if name in self._assigned and new is not ABSENT and not kinds.is_immutable(new):
+        if kinds.is_a(new, *kinds.MODELS) and self._comparer.are_equal(self._values[name], new, ignores_use=True):
+            merge.incidental.add(FieldPath(name))  # as after `model = model.eval()`
+        elif name in self._assigned and new is not ABSENT and not kinds.is_immutable(new):
             self.outcome.reinitialized.add(name)
 
     def is_trained(self, name: str) -> bool:
