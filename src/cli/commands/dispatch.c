@@ -4,6 +4,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/config/data_folder.h"
+#include "base/crypto.h"
+#include "base/files/fs.h"
 #include "cli/commands/table.h"
 
 static int run_help(struct cli *c, struct err *e);
@@ -126,6 +129,31 @@ static int load_conf(struct cli *c, struct err *e)
     return conf_load(&c->conf, argc, (char **)argv, &used, e);
 }
 
+/* Reading a mirror merges its records into a data folder, which then depends on it for their
+ * contents. A mirror that the user only looks at therefore gets a data folder of its own. */
+static int visit_mirror(struct cli *c, struct err *e)
+{
+    const char *actions = c->command->writing_actions;
+    if (!(c->command->flags & CLI_READS) || !cli_given(c, "mirror") || !*c->conf.mirror)
+        return 0;
+    if (actions && c->noperands && conf_word(actions, c->operands[0]))
+        return 0;
+    struct conf usual;
+    char *argv[] = {(char *)"reitos", (char *)"--data", c->conf.data, NULL};
+    int used, rc = conf_load(&usual, 3, argv, &used, NULL);
+    bool is_own = rc == 0 && !strcmp(usual.mirror, c->conf.mirror);
+    conf_free(&usual);
+    if (is_own)
+        return 0;
+    char digest[SHA256_HEX];
+    sha256_hex(c->conf.mirror, strlen(c->conf.mirror), digest);
+    autofree char *own = c->conf.data;
+    c->conf.data = xasprintf("%s/visited/%.16s", own, digest);
+    rc = fs_mkdirs(c->conf.data, 0700, e);
+    /* For child processes, which would otherwise visit it from there. */
+    return rc < 0 ? rc : data_folder_remember_mirror(c->conf.data, c->conf.mirror, e);
+}
+
 static int run_command(struct cli *c, int argc, char **argv, struct err *e)
 {
     const struct cli_command *cmd = c->command;
@@ -144,6 +172,8 @@ static int run_command(struct cli *c, int argc, char **argv, struct err *e)
     }
     if (!(cmd->flags & CLI_NO_CONF)) {
         int r = load_conf(c, e);
+        if (r >= 0)
+            r = visit_mirror(c, e);
         if (r < 0)
             return r;
     }

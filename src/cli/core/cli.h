@@ -41,6 +41,7 @@ enum {
     CLI_RAW = 1,     /* everything after the name is handed on as it is */
     CLI_NO_CONF = 2, /* works without a valid configuration */
     CLI_PASS = 4,    /* options that are unknown here are operands: another program knows them */
+    CLI_READS = 8,   /* it only reads saved state, except for its `writing_actions` */
 };
 
 struct cli_command {
@@ -52,6 +53,7 @@ struct cli_command {
     const struct cli_option *options;
     int min, max; /* operands; max -1: any number */
     int flags;
+    const char *writing_actions; /* values of the first operand, as in "gc|delete"; or NULL */
     cli_run_fn run;
     /* Optional replacement for cli_parse_option; the option is argv[0]. */
     int (*parse_option)(struct cli *c, int argc, char **argv, struct err *e);

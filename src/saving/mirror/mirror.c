@@ -469,7 +469,7 @@ static int open_store(const char *data, const char *mirror, const struct store_o
         return rc;
     if (!o->read_only && (*mirror || replica_exists(data)))
         IGNORE_RESULT(reached_create(data, NULL)); /* a full disk is reported elsewhere */
-    if (!o->read_only) /* on a full disk, commands merely need the option repeated */
+    if (role == ROLE_WRITER) /* on a full disk, commands merely need the option repeated */
         IGNORE_RESULT(data_folder_remember_mirror(data, mirror, NULL));
     if (*mirror)
         rc = attach(store, data, mirror, role, e);
@@ -486,7 +486,9 @@ int mirror_store_open(const char *data, const char *mirror, const struct store_o
     autofree char *remembered = mirror ? NULL : data_folder_mirror(data);
     if (!mirror)
         mirror = remembered ? remembered : "";
-    return open_store(data, mirror, o, o->read_only ? ROLE_READER : ROLE_WRITER, ret, e);
+    /* A dry run writes to the local store, but neither adopts a mirror nor sends anything there. */
+    enum role role = sys.env("REITOS_DRY_RUN") ? ROLE_PULLER : ROLE_WRITER;
+    return open_store(data, mirror, o, o->read_only ? ROLE_READER : role, ret, e);
 }
 
 int mirror_pull(const char *data, const char *mirror, json_t **ret_status, struct err *e)

@@ -24,8 +24,9 @@
 int mirror_store_open(const char *data, const char *mirror, const struct store_options *o,
                       struct store **ret, struct err *e) WARN_UNUSED;
 /* For commands that only read: merges the mirror's metadata into meta.db, unless a process that
- * holds the store does so anyway. Publishes nothing. `ret_status` may be NULL; after a merge or an
- * attempt at one, it gets the mirror_status(). */
+ * holds the store does so anyway. Publishes nothing, and the data folder does not remember the
+ * mirror. `ret_status` may be NULL; after a merge or an attempt at one, it gets the
+ * mirror_status(). */
 int mirror_pull(const char *data, const char *mirror, json_t **ret_status,
                 struct err *e) WARN_UNUSED;
 

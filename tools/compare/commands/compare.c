@@ -118,5 +118,6 @@ const struct cli_command cli_compare = {
     .options = compare_options,
     .min = 2,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_compare,
 };

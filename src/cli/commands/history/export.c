@@ -58,5 +58,6 @@ const struct cli_command cli_export = {
     .options = options,
     .min = 1,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_export,
 };

@@ -377,5 +377,6 @@ const struct cli_command cli_log = {
     .options = options,
     .min = 1,
     .max = 1,
+    .flags = CLI_READS,
     .run = run_log,
 };

@@ -106,5 +106,6 @@ const struct cli_command cli_recover = {
     .options = options,
     .min = 1,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_recover,
 };

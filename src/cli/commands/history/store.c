@@ -145,5 +145,7 @@ const struct cli_command cli_store = {
     .options = options,
     .min = 1,
     .max = 3,
+    .flags = CLI_READS,
+    .writing_actions = "attach|delete|gc|repair",
     .run = run_store,
 };

@@ -620,6 +620,7 @@ const struct cli_command cli_show = {
     .options = output_option,
     .min = 1,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_show,
 };
 const struct cli_command cli_diff = {
@@ -632,6 +633,7 @@ const struct cli_command cli_diff = {
     .options = output_option,
     .min = 1,
     .max = 3,
+    .flags = CLI_READS,
     .run = run_diff,
 };
 const struct cli_command cli_why = {
@@ -642,6 +644,7 @@ const struct cli_command cli_why = {
     .options = output_option,
     .min = 2,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_why,
 };
 const struct cli_command cli_verify = {
@@ -653,6 +656,7 @@ const struct cli_command cli_verify = {
     .options = output_option,
     .min = 1,
     .max = 2,
+    .flags = CLI_READS,
     .run = run_verify,
 };
 const struct cli_command cli_tag = {

@@ -136,5 +136,7 @@ const struct cli_command cli_runs = {
                 "reitos runs export train.py model model.pt\nreitos runs pause train.py",
     .options = options,
     .max = -1,
+    .flags = CLI_READS,
+    .writing_actions = "continue|pause|delete",
     .run = run_runs,
 };
