@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import IO, Any
 
 from reitos import programs
+from reitos.resources import known_keys
 from reitos.script.common import run_file
 
 COMMAND_TIMEOUT_S = 3600
@@ -189,6 +190,7 @@ def load_from(source: Source, name: str) -> Any:
 
     imports.install()
     version, only_locals = _choose_version(source, name)
+    known_keys.folder = known_keys.folder or _show(source, version).get("key_folder", "")
     namespace, place = extraction.new_namespace(), f"{source.path}:{version}"
     if source.script:
         namespace["__file__"] = source.script

@@ -65,6 +65,7 @@ from reitos.autosave.saving.timing.schedule import describe_interval
 from reitos.ipython_api import UsageError
 from reitos.patches.patching import Patch
 from reitos.resources import resource_reports, resource_requests
+from reitos.resources import known_keys
 from reitos.state.common.restored import counted, describe_time, plural, shown
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -512,6 +513,8 @@ class Commands:
         a = self.ask("forget", name=what, sources=bool(sources), force=bool(force))
         also = [*self.results(what, shell), *a["lost"]]
         ambient.excluded.update([what, *also])
+        if type(value := shell.user_ns.get(what)) is str:
+            known_keys.erase(value)
         if sources:
             self.blank(what, shell)
         print(f"{what} is erased from {plural(a['versions'], 'version')}; {size(a['freed'])} freed.\n"

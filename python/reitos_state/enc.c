@@ -404,8 +404,9 @@ static int enc_str(struct enc *e, PyObject *v)
         n = (size_t)PyBytes_GET_SIZE(bytes);
     }
     struct out *o = &e->cur->out;
-    /* An interned string is a name or a literal, which is in the source anyway. */
-    int rc = e->secrets && !PyUnicode_CHECK_INTERNED(v) ? enc_secret(e, v, p, n) : 0;
+    /* A short interned string is a name or a word, which a secret can equal by chance. */
+    bool is_name = n < KEY_BYTES_MIN && PyUnicode_CHECK_INTERNED(v);
+    int rc = e->secrets && !is_name ? enc_secret(e, v, p, n) : 0;
     if (rc != 0) {
         rc = rc < 0;
     } else if (n >= STATE_BUFFER_MIN) {

@@ -178,6 +178,7 @@ int enc_id(struct enc *e, PyObject *v, PyObject *of); /* the number v is id(of) 
 int enc_local_reduce(struct enc *e, PyObject *v, PyObject *reduced);
 
 /* enc_secrets.c */
+#define KEY_BYTES_MIN 20 /* of a key in messages/key-formats.txt that can be interned */
 /* Takes the option "secrets", (secrets, conceal), which may be NULL. */
 int enc_secrets_option(struct enc *e, PyObject *option);
 /* If the n bytes at p, which are the str or bytes v, contain one of e->secrets, calls

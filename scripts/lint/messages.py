@@ -113,12 +113,19 @@ def internal_variables() -> str:
     return json.dumps("^(" + "|".join(line for line in lines if line and line[0] != "#") + ")$")
 
 
+def key_formats() -> list[list[str]]:
+    lines = (FOLDER / "key-formats.txt").read_text().splitlines()
+    formats = [line.split(" ", 1) for line in lines if line and line[0] != "#"]
+    return [[name, pattern.replace("\\n\\r", "\n\r")] for name, pattern in formats]  # POSIX has no such escapes
+
+
 def select(entries: list[Entry], program: str) -> list[Entry]:
     return sorted((entry for entry in entries if program in entry.shown_by), key=lambda entry: entry.code)
 
 
 def generate_python(entries: list[Entry]) -> Iterator[str]:
-    yield f'"""{BANNER}"""\n# ruff: noqa: E501\n\nINTERNAL_VARIABLES = {internal_variables()}\n\nTEXTS = {{'
+    yield f'"""{BANNER}"""\n# ruff: noqa: E501\n\nINTERNAL_VARIABLES = {internal_variables()}\n'
+    yield f"KEY_FORMATS = {json.dumps(key_formats())}\n\nTEXTS = {{"
     shown = [entry for entry in select(entries, "kernel") if entry.text]
     yield from (f'    "{entry.code}": {json.dumps(entry.text_for("cell"))},' for entry in shown)
     yield "}\n\nHOST_TEXTS: dict[str, dict[str, str]] = {"
@@ -134,6 +141,7 @@ def generate_python(entries: list[Entry]) -> Iterator[str]:
 def generate_c(entries: list[Entry]) -> Iterator[str]:
     yield f"/* {BANNER}\n * MSG_X is a code, and MSG_X_TEXT its text as a format for printf(). */"
     yield "#ifndef REITOS_BASE_MESSAGES_H\n#define REITOS_BASE_MESSAGES_H\n\n/* clang-format off */"
+    yield f"#define KEY_FORMATS {json.dumps('|'.join(pattern for _, pattern in key_formats()))}"
     yield f"#define INTERNAL_VARIABLES {internal_variables()}\n"
     for entry in select(entries, "shim"):
         yield f'#define {entry.macro} "{entry.code}"'

@@ -39,6 +39,7 @@ from reitos.autosave.saving.timeline.savepoints import Autosave, Savepoints, des
 from reitos.autosave.saving.timing.durability import WriteTerms
 from reitos.ipython_api import UsageError
 from reitos.resources import ranks, resource_requests
+from reitos.resources import known_keys
 from reitos.state.common import continue_options, resumable_calls
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on
@@ -650,6 +651,7 @@ class Autosaver:
         load = functools.partial(continuation.load, self._checkout, self._output, self._constants, autosave,
                                  cell, self._command, corrections)
         try:
+            known_keys.require(autosave.source, NotResumable)
             if why := self._command.rebuilds_because:
                 from reitos.autosave.continuing.rebuild.attempt import Attempt
                 Attempt(self._checkout, self._output, self._constants, autosave, cell, self._command,

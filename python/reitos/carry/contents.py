@@ -16,6 +16,7 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator
 
+from reitos.resources import known_keys
 from reitos.state.common import locked_files
 from reitos.state.process import credentials, secret_values
 
@@ -23,6 +24,7 @@ TRAILER = struct.Struct("<BI")
 WHOLE, CHANGED, SECRET = range(3)
 PROBLEMS = {CHANGED: "changed or unreadable while it was saved", SECRET: "may hold a credential"}
 PATTERN_BYTES_MAX = 16 << 10  # in a larger file, the pattern of a key is more likely to be data
+LOG_NAME = re.compile(r"\.(log|out|err|txt|ipynb)(\.\d+)?$")  # such a file has what was printed
 # The keys of S3 servers other than AWS have no known format.
 ASSIGNED_KEY = re.compile(r"""(secret[_-]?(access[_-]?)?key|api[_-]?key|session[_-]?token)["']?"""
                           r"""\s*[=:]\s*["']?(?=[a-z/+_-]*\d)[\w/+-]{16}""", re.IGNORECASE | re.ASCII)
@@ -110,7 +112,7 @@ class FileSource:
         if secret_values.is_in_bytes(data):
             return True
         if self._status.st_size > PATTERN_BYTES_MAX:
-            return False
+            return bool(LOG_NAME.search(self._path) and known_keys.find(data.decode("latin-1")))
         text = data.decode("latin-1")
         return any(pattern.search(text) for pattern in (credentials.KNOWN_FORMAT, ASSIGNED_KEY))
 

@@ -23,10 +23,12 @@ from reitos.autosave.saving.timeline.execution import Execution
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.autosave.service import Autosaver
 from reitos.kernel.final_save import FinalSave, StopTerms
+from reitos.resources import known_keys
 from reitos.state.common import departure
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.host import CellInfo, Host
 from reitos.state.common.mark import Mark
+from reitos.state.common.names import cell_sources
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell
 from reitos.state.common.restored import missing_of
@@ -73,6 +75,8 @@ class Keeper:
         self.checkout = Checkout(host, self.link, self.queue, self.changes, self.cells, self.saver,
                                  self.background, self.recovery)
         self.notebook = NotebookCells(self.link)
+        known_keys.folder = f"{os.path.dirname(os.path.dirname(self.link.path))}/keys"
+        known_keys.read_sources = lambda: [*cell_sources(host.namespace), *self.notebook.read_sources()]
         self.autosave = Autosaver(host, self.link, self.queue, self.changes, self.cells, self.notices,
                                   self.saver, self.recovery, self.checkout, self.notebook)
         self.final_save = FinalSave(host, self.cells, self.notices, self.saver, self.autosave, self.changes)

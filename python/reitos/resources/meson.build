@@ -1,6 +1,7 @@
 resources_files = files(
   '__init__.py',
   'job_values.py',
+  'known_keys.py',
   'broker_request.py',
   'cgroup.py',
   'gate.py',

@@ -17,6 +17,7 @@ from typing import Any
 
 import reitos
 from reitos import _state
+from reitos.resources import known_keys
 from reitos.scratch.session import birth_of
 from reitos.scratch.supervisor import RESULT_OFFSET, Ending, Limits, Report, Request
 from reitos.state.daemon.channel import Descriptor, memory_file
@@ -66,7 +67,7 @@ class ScratchProcess:
 
         The caller keeps its descriptors. `variables` replaces scratch_environment().
         """
-        variables = variables or scratch_environment(folder)
+        variables = {**(variables or scratch_environment(folder)), known_keys.FOLDER_VARIABLE: known_keys.folder}
         # In /proc, these would mark the supervisor as a process of the user's.
         ours = {name: value for name, value in variables.items()
                 if environment.OURS.fullmatch(name) and not name.startswith(GATE_PREFIX)}

@@ -3,6 +3,8 @@
 
 INTERNAL_VARIABLES = "^(_[0-9]*|___?|_exit_code|__vsc_ipynb_file__|(.*[.])?__warningregistry__|__reitos_running_cell__|__reitos_files__|__reitos_file_contents__|library cache .*)$"
 
+KEY_FORMATS = [["private-key", "-----BEGIN [A-Z ]*PRIVATE KEY-----[A-Za-z0-9+/=\\\\ \n\r]{16,}[A-Za-z0-9=]"], ["aws-key", "\\bAKIA[A-Z0-9]{16}\\b"], ["aws-key", "\\bASIA[A-Z0-9]{16}\\b"], ["github-token", "\\bgh[pousr]_[A-Za-z0-9]{30,}"], ["github-token", "github_pat_[A-Za-z0-9_]{30,}"], ["gitlab-token", "glpat-[A-Za-z0-9_-]{20,}"], ["huggingface-token", "\\bhf_[A-Za-z0-9]{30,}"], ["api-key", "\\bsk-(proj|svcacct|admin|ant|or)-[A-Za-z0-9_-]{20,}"], ["api-key", "\\bsk-[A-Za-z0-9]{32,}"], ["google-key", "\\bAIza[A-Za-z0-9_-]{30,}"], ["slack-token", "\\bxox[abprs]-[A-Za-z0-9-]{20,}"], ["wandb-key", "wandb_v1_[A-Za-z0-9_-]{30,}"], ["web-token", "\\beyJ[A-Za-z0-9_-]{8,}\\.[A-Za-z0-9_-]{8,}\\.[A-Za-z0-9_-]{8,}"], ["url-password", "://[A-Za-z0-9_.%+-]*:[A-Za-z0-9_.!+=~-][A-Za-z0-9_.%!*+=~$&#^-]{3,}@"]]
+
 TEXTS = {
     "accept-changed-inputs": "To continue it instead, first run `%env REITOS_CONTINUE=changed-inputs`.",
     "already-started": "This kernel is not waiting to resume. To load saved variables, run `%reitos checkout VERSION`; for an empty kernel, restart it.",
@@ -431,6 +433,7 @@ TEXTS = {
     "job-values-kept": "The run keeps these arguments of its earlier job, and with them its output folder: {arguments}.",
     "kept-file-removed": "Removed {path}, because the run needs its disk space. The same may happen to other kept files that the program has deleted or written again.",
     "kept-savepoint-passed": "it did not load before, and a later attempt has written {files}",
+    "key-missing": "it needs the key {marker}, which is not mirrored; give it again in a cell, argument or environment",
     "last-savepoint-in-doubt": "The last savepoint may not be stored: {why}.",
     "last-savepoint-not-stored": "The last savepoint was not stored: {why}.",
     "later-cell-failed": "cell [{count}] failed on the savepoint ({why})",
@@ -804,6 +807,7 @@ TEXTS = {
     "script-offloaded": "Paused so that other cells can run. Its GPU memory waits on the host.",
     "script-stepped-aside": "Saved and stepped aside so that others can run. The script continues automatically.",
     "script-unreadable": "{path} cannot be read: {why}",
+    "secret-argument-missing": "its secret argument is not stored; give it again: {arguments}",
     "secret-environment-lost": "Environment variables that look like secrets are not saved; set them again: {names}",
     "secret-settings-lost": "Settings that contain a secret were not restored: {settings}",
     "secret-unsaved": "Secrets are not saved to disk: {names}. Variables that contain one {fate}. `%reitos include NAME` saves one.",

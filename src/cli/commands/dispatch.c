@@ -139,7 +139,7 @@ static int visit_mirror(struct cli *c, struct err *e)
     if (actions && c->noperands && conf_word(actions, c->operands[0]))
         return 0;
     struct conf usual;
-    char *argv[] = {(char *)"reitos", (char *)"--data", c->conf.data, NULL};
+    char *argv[] = {(char *)"reitos", (char *)"--data", (char *)c->conf.data, NULL};
     int used, rc = conf_load(&usual, 3, argv, &used, NULL);
     bool is_own = rc == 0 && !strcmp(usual.mirror, c->conf.mirror);
     conf_free(&usual);
@@ -147,7 +147,7 @@ static int visit_mirror(struct cli *c, struct err *e)
         return 0;
     char digest[SHA256_HEX];
     sha256_hex(c->conf.mirror, strlen(c->conf.mirror), digest);
-    autofree char *own = c->conf.data;
+    autofree char *own = (char *)c->conf.data; /* the configuration owns its strings */
     c->conf.data = xasprintf("%s/visited/%.16s", own, digest);
     rc = fs_mkdirs(c->conf.data, 0700, e);
     /* For child processes, which would otherwise visit it from there. */

@@ -87,6 +87,11 @@ static int open_store(struct keep *k, const struct cli *c, struct err *e)
     return rc;
 }
 
+const char *keep_store_path(const struct keep *k)
+{
+    return store_path(k->store);
+}
+
 int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep **ret,
               struct err *e)
 {

@@ -19,6 +19,7 @@ int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep
               struct err *e) WARN_UNUSED;
 /* The kernel that is to be started under this id has its versions in the notebook's lineage. */
 const char *keep_kernel(const struct keep *k);
+const char *keep_store_path(const struct keep *k);
 /* A question of history/stateask.h; `question` is taken, *ret a new reference. */
 int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e) WARN_UNUSED;
 /* Whether there is a mirror, and no kernel has saved this notebook to it from this data folder. */

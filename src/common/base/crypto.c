@@ -12,6 +12,7 @@
 
 #define NONCE 12
 #define TAG 16
+#define CHECKSUM_ROUNDS 20000 /* as in python/reitos/resources/known_keys.py */
 
 static void hex(const unsigned char *in, size_t n, char *out)
 {
@@ -36,6 +37,15 @@ static const EVP_MD *sha256_md(void)
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, fetch_md);
     return fetched_md;
+}
+
+void short_checksum_hex(const char *secret, char out[SHORT_CHECKSUM_HEX])
+{
+    unsigned char sum[4];
+    if (!PKCS5_PBKDF2_HMAC(secret, -1, (const unsigned char *)"key", 3, CHECKSUM_ROUNDS,
+                           sha256_md(), sizeof sum, sum))
+        abort();
+    hex(sum, sizeof sum, out);
 }
 
 struct sha256 {

@@ -13,6 +13,10 @@
 
 void sha256_hex(const void *data, size_t len, char out[SHA256_HEX]);
 
+/* 32 bits of PBKDF2, which recognize a secret that is given again and are slow to guess from. */
+#define SHORT_CHECKSUM_HEX 9 /* with the NUL */
+void short_checksum_hex(const char *secret, char out[SHORT_CHECKSUM_HEX]);
+
 /* Only for the WebSocket handshake, which prescribes it. */
 #define SHA1_BYTES 20
 void sha1(const void *data, size_t len, uint8_t out[SHA1_BYTES]);

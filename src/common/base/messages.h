@@ -4,6 +4,7 @@
 #define REITOS_BASE_MESSAGES_H
 
 /* clang-format off */
+#define KEY_FORMATS "-----BEGIN [A-Z ]*PRIVATE KEY-----[A-Za-z0-9+/=\\\\ \n\r]{16,}[A-Za-z0-9=]|\\bAKIA[A-Z0-9]{16}\\b|\\bASIA[A-Z0-9]{16}\\b|\\bgh[pousr]_[A-Za-z0-9]{30,}|github_pat_[A-Za-z0-9_]{30,}|glpat-[A-Za-z0-9_-]{20,}|\\bhf_[A-Za-z0-9]{30,}|\\bsk-(proj|svcacct|admin|ant|or)-[A-Za-z0-9_-]{20,}|\\bsk-[A-Za-z0-9]{32,}|\\bAIza[A-Za-z0-9_-]{30,}|\\bxox[abprs]-[A-Za-z0-9-]{20,}|wandb_v1_[A-Za-z0-9_-]{30,}|\\beyJ[A-Za-z0-9_-]{8,}\\.[A-Za-z0-9_-]{8,}\\.[A-Za-z0-9_-]{8,}|://[A-Za-z0-9_.%+-]*:[A-Za-z0-9_.!+=~-][A-Za-z0-9_.%!*+=~$&#^-]{3,}@"
 #define INTERNAL_VARIABLES "^(_[0-9]*|___?|_exit_code|__vsc_ipynb_file__|(.*[.])?__warningregistry__|__reitos_running_cell__|__reitos_files__|__reitos_file_contents__|library cache .*)$"
 
 #define MSG_BATCH_PAUSED "batch-paused"

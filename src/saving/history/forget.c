@@ -11,6 +11,7 @@
 #include "history/undo_logs.h"
 #include "history/witnesses.h"
 #include "state/forget.h"
+#include "state/known_keys.h"
 #include "state/version.h"
 
 #define WAIT_MS 50     /* until another collection has ended */
@@ -389,8 +390,11 @@ static int rewrite_one(struct forgetting *g, size_t i, struct err *e)
     int mentions = state_mentions(source, strlen(source), g->name);
     if (mentions)
         json_array_append_new(g->mentioned, json_integer((json_int_t)g->v[i].number));
-    if (mentions && g->conf.sources)
+    if (mentions && g->conf.sources) {
+        IGNORE_RESULT(known_keys_apply(store_path(g->conf.store), KEYS_ERASE, old.record,
+                                       NULL)); /* cannot fail */
         blank(old.record);
+    }
     if (mentions) { /* they may show its value */
         json_object_del(json_object_get(old.record, "autosave"), "output");
         json_object_del(json_object_get(old.record, "autosave"), "counters");

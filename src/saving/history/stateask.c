@@ -316,6 +316,8 @@ static void do_show(struct ask *a)
         json_object_set_new(a->answer, "id", json_sprintf("@%lld", (long long)v->time_us));
         json_object_set_new(a->answer, "tree",
                             json_string(chunk_id_text(&body.tree, (char[CHUNK_ID_TEXT]){0})));
+        json_object_set_new(a->answer, "key_folder", /* for reitos.load() */
+                            json_sprintf("%s/../keys", store_path(a->conf.store)));
         json_object_set(a->answer, "cell", json_object_get(body.record, "cell"));
         json_object_set(a->answer, "notes", json_object_get(body.record, "notes"));
         json_object_set(a->answer, "cell_id", json_object_get(body.record, "cell_id"));

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "state/known_keys.h"
 
 #define FORMAT 1
 
@@ -48,7 +49,10 @@ int version_check(const json_t *record, struct err *e)
 int version_put(struct store_batch *b, const json_t *record, const struct chunk_id *tree,
                 struct chunk_id *ret, struct err *e)
 {
-    autojson json_t *whole = json_copy((json_t *)record);
+    autojson json_t *whole = json_deep_copy(record);
+    int rc = known_keys_apply(store_path(store_of(b)), KEYS_HIDE, whole, e);
+    if (rc < 0)
+        return rc;
     json_object_set_new(whole, "format", json_integer(FORMAT));
     autobuf struct buf text = BUF_INIT(VERSION_RECORD_MAX);
     if (json_write(whole, &text) < 0)
@@ -83,6 +87,9 @@ int version_get(struct store *s, const struct chunk_id *id, struct version *ret,
     if (rc < 0)
         return rc;
     rc = read_version(&c, ret, e);
+    if (rc == 0 && memmem(c.data, c.len, KEY_MARKER, strlen(KEY_MARKER)))
+        IGNORE_RESULT(
+            known_keys_apply(store_path(s), KEYS_SHOW, ret->record, NULL)); /* cannot fail */
     chunk_free(&c);
     char text[CHUNK_ID_TEXT];
     if (rc < 0 && e)

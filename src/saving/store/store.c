@@ -169,6 +169,11 @@ void store_close(struct store *s)
 
 /* ---- batches ---- */
 
+const char *store_path(const struct store *s)
+{
+    return s->path;
+}
+
 struct store_batch *store_begin(struct store *s)
 {
     struct store_batch *b = xcalloc(1, sizeof *b);

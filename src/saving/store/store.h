@@ -54,6 +54,8 @@ int store_open(const char *path, const struct store_options *o, struct store **r
                struct err *e) WARN_UNUSED;
 void store_close(struct store *s); /* NULL-safe; all batches have ended; without a sync */
 
+const char *store_path(const struct store *s);
+
 struct store_batch *store_begin(struct store *s);
 void store_end(struct store_batch *b); /* NULL-safe */
 /* What it has put is not wanted, and gives its room back at once when no other batch and no

@@ -253,6 +253,29 @@ def test_a_run_that_is_only_in_a_folder(cli):
     assert rows(cli) == rows(cli, "--data", cli.home / "third", "--mirror", mirror) == {}
 
 
+def test_reading_a_mirror_changes_neither_it_nor_the_default(cli):
+    def read_theirs():
+        return {path: path.read_bytes() for path in theirs.rglob("*") if path.is_file()}
+
+    theirs, own = cli.home / "theirs", cli.home / "own"
+    (cli.work / "other.py").write_text(TRAIN)
+    run_until_killed(cli, "other.py", "--data", cli.home / "colleague", "--mirror", theirs, "--", "other")
+    before, run = read_theirs(), rows(cli, "--mirror", theirs)["other.py"]
+    assert not (cli.data / "mirror.path").exists()
+    run_until_killed(cli, "train.py", "--mirror", own)
+    for words in (("runs", "show", run["id"]), ("runs", "export", run["id"], "weights", "weights.json"),
+                  ("log", run["id"]), ("show", run["id"], 1), ("store", "du"), ("store", "verify")):
+        cli(*words, "--mirror", theirs)
+    assert cli.read("weights.json") == [0, 1, 2, 3]
+    assert list(rows(cli)) == ["train.py"] and cli("store", "verify")
+    for mirror in theirs, "none":
+        assert "of epoch 3" in cli("run", "train.py", "--resume", "--dry-run", "--mirror", mirror).out
+        settle(cli)
+    cli.env["REITOS_MIRROR"] = str(theirs)
+    assert "other.py" in rows(cli)
+    assert (cli.data / "mirror.path").read_text() == str(own) and read_theirs() == before
+
+
 @pytest.mark.extended
 def test_a_run_that_is_only_in_a_bucket(cli, bucket):
     cli.env.update(bucket.env())
@@ -264,7 +287,8 @@ def test_a_silent_bucket_hides_no_local_run(cli):
     run_until_killed(cli, "train.py")
     with socket.create_server(("127.0.0.1", 0)) as silent:
         cli.env.update(client_env(silent.getsockname()[1]))
-        listed = cli.json("runs", "--mirror", "s3://bucket/path")
+        cli.env["REITOS_MIRROR"] = "s3://bucket/path"
+        listed = cli.json("runs")
     assert listed["mirror"]["reason"] and [row["state"] for row in listed["runs"]] == ["killed"]
 
 

@@ -12,6 +12,7 @@ FILES = {
            'cause = "A crash."\nremedy = "Run it."\n',
     CALLER: 'from reitos.wording.messages import message\nmessage("lost", count=1, why="")\n',
     "messages/internal-variables.txt": "_\n",
+    "messages/key-formats.txt": "key key-[0-9]+\n",
     "src/common/base/a.c": "MSG_LOST",
     "web/common/a.ts": "",
     "docs/reference/a.md": "",

@@ -210,6 +210,17 @@ def test_secrets_stay_out_and_absent_inputs_are_named(cli):
     assert "cell 1 has not run" in cli("pack", "n.ipynb", "--allow", "api_key", rc=1).err
 
 
+def test_printed_keys_of_known_formats_stay_out(cli):
+    body = "Synthetic0" * 4
+    starts = "hf_", "wandb_v1_", "sk-svcacct-", "glpat-"
+    record(cli, [f"print({start!r} + 'Synthetic0' * 4)" for start in starts], {})
+    summary = json.loads(cli("pack", "n.ipynb", "--json").out)
+    assert set(summary["omitted"]) == {"cell 1", "cell 2", "cell 3", "cell 4"}
+    assert body.encode() not in b"".join(members_of(cli.work / "n-package.reitos").values())
+    cli.notebook("n.ipynb", code(f"login('wandb_v1_{body}')"))
+    assert "cell 1 contains a secret (wandb-key)" in cli("pack", "n.ipynb", rc=1).err
+
+
 def test_hash_seed_travels_with_the_checkpoints(author, cli):
     cli("unpack", "p.ipynb", "--trust")
     cli.notebook("p/n.ipynb", *map(code, [*CELLS, "print(hash('a'))"]))

@@ -250,7 +250,7 @@ def last_line(outputs: list[dict[str, Any]], namespace: dict[str, Any] | None = 
     def mask(text: str) -> str:
         if namespace is None:
             return secret_values.masked_text(text)
-        return str(json.loads(secret_values.masked_json(text, namespace)))
+        return str(json.loads(secret_values.masked_output(text, namespace)))
 
     for output in reversed(outputs[-OUTPUTS_SEARCHED:]):
         data = output.get("data", {})

@@ -169,7 +169,7 @@ class Transcript:
         self._flush()
         with self._lock:
             self._parse_pending()
-            return secret_values.masked_json(self._outputs.shown, self._namespace).encode()
+            return secret_values.masked_output(self._outputs.shown, self._namespace).encode()
 
     def last_line(self) -> str:
         self._flush()

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -39,11 +38,11 @@ from reitos.state.daemon.link import Refusal
 from reitos.wording.messages import message
 
 
-def describe_run(file: RunFile, mask: Callable[[list[str]], list[str]] = masked) -> dict[str, Any]:
+def describe_run(file: RunFile) -> dict[str, Any]:
     """Returns the run file for the record of a savepoint, as JSON text, because a name need not be UTF-8."""
-    record = {**file.record, "arguments": mask(file.record["arguments"]), "saved_on": os.uname().nodename}
-    record.pop("kept", None)  # it has unmasked arguments, and serves only this machine's run file
-    command = record.pop("command", None)  # its arguments may hold secrets; the next attempt writes it again
+    record = {**file.record, "arguments": masked(file.record["arguments"]), "saved_on": os.uname().nodename}
+    record.pop("kept", None)  # it serves only this machine's run file
+    command = record.pop("command", None)  # the next attempt writes it again
     if command:
         record["place"] = of_job.place_of(command)
     record.pop("fork_start", None)

@@ -17,6 +17,7 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from reitos.autosave import service
+from reitos.autosave.files.inputs import arguments
 from reitos.patches.patching import Patch
 from reitos.script import Refused
 from reitos.script.children import child_programs, parent, waits
@@ -116,7 +117,8 @@ def launch(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
         plain(launcher)
     finally:
         module.subprocess = subprocess
-    record = {"module": module.__name__, "commands": commands}
+    record = {"module": module.__name__,
+              "commands": [{**command, "words": arguments.masked(command["words"])} for command in commands]}
     if sys.argv[1:] == run.script.arguments:  # each command has them after the program
         record["argument_count"] = len(run.script.arguments)
     records.write_json(own.script_record(key), record)
@@ -144,6 +146,10 @@ def start_again(key: str) -> Job:
             start = 3 if command["words"][1] == "-m" else 2
             end = start + record["argument_count"]
             command["words"][start:end] = child_programs.parent_run.script.arguments
+        else:
+            command["words"] = arguments.CommandLine(command["words"]).spelled_as(arguments.given)
+            if missing := arguments.describe_missing(command["words"]):
+                raise Refused(missing)
         kept = {name: value for name, value in os.environ.items() if name not in command["removed"]}
         _start(key, job, command, {**kept, **command["changed"]})
     _pass_on_sigterm()

@@ -1,6 +1,7 @@
 """The run file, which says that a run of a script is unfinished, and which savepoints are that run's.
 
 It is one line of JSON, rewritten in place because the run holds a lock on it (cli/runner/script_store.h).
+It lies in the working folder, where git or a colleague may pick it up, so its arguments are always masked.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import sys
 import time
 from typing import Any
 
-from reitos.resources import job_values
+from reitos.resources import job_values, known_keys
 from reitos.script import Refused
 from reitos.script.common import job
 from reitos.script.common.source import Script
@@ -34,7 +35,15 @@ def parse(data: bytes) -> dict[str, Any] | None:
         return None
     if not isinstance(record, dict) or any(type(record.get(name)) is not kind for name, kind in FIELDS.items()):
         return None
-    return record if all(type(word) is str for word in record["arguments"]) else None
+    if any(type(word) is not str for word in record["arguments"]):
+        return None
+    return _without_secrets(record)  # earlier releases wrote them
+
+
+def _without_secrets(record: dict[str, Any]) -> dict[str, Any]:
+    """Returns the record with masked arguments, also in the records that it holds."""
+    held = {name: _without_secrets(record[name]) for name in ("kept", "command") if record.get(name)}
+    return {**record, **held, "arguments": known_keys.hide_arguments(record["arguments"])}
 
 
 def of_savepoint(details: dict[str, Any]) -> dict[str, Any]:
@@ -151,7 +160,8 @@ class RunFile:
 
     def has_same_command(self, script: Script) -> bool:
         """Returns whether the unfinished run had this script's arguments and working folder."""
-        return bool(self._record["arguments"] == script.arguments and self._record["folder"] == os.getcwd())
+        arguments = known_keys.hide_arguments(script.arguments)
+        return bool(self._record["arguments"] == arguments and self._record["folder"] == os.getcwd())
 
     @property
     def start_over(self) -> str:
@@ -183,8 +193,8 @@ class RunFile:
     def describe_new(script: Script) -> dict[str, Any]:
         """Returns the record of a run that starts now."""
         return {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),
-                "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON,
-                "job": job_values.present(), "started_ns": time.time_ns()}
+                "arguments": known_keys.hide_arguments(script.arguments), "folder": os.getcwd(), "saved_on": "",
+                "python": PYTHON, "job": job_values.present(), "started_ns": time.time_ns()}
 
     def begin(self, script: Script) -> None:
         self._record = self.describe_new(script)

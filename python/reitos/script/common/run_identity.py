@@ -14,7 +14,7 @@ import time
 from reitos.autosave.files.inputs import arguments, recorder, variable_reads
 from reitos.autosave.files.inputs.arguments import CommandLine
 from reitos.autosave.saving.running_cell import RunningCell
-from reitos.resources import job_values
+from reitos.resources import job_values, known_keys
 from reitos.script import Refused, report
 from reitos.script.common import job, restarts, step_command
 from reitos.script.common.run_file import RunFile
@@ -64,7 +64,7 @@ def note_savepoint(file: RunFile, cell: RunningCell | None) -> None:
     """Brings the run file up to date with the savepoint that has just been taken."""
     assert cell is not None and recorder.current is not None
     record = recorder.current.record
-    fields: dict[str, object] = {"arguments": cell.inputs.command_line.words,
+    fields: dict[str, object] = {"arguments": known_keys.hide_arguments(cell.inputs.command_line.words),
                                  "variables": sorted(record.encode_variables()),
                                  "prefixes": sorted(record.prefixes)}
     fields["variable_digests"] = {name: restarts.digest_variable(value, cell.inputs.command_line.job)

@@ -9,7 +9,7 @@ import re
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from reitos.resources import job_values
+from reitos.resources import job_values, known_keys
 from reitos.script.common import job
 from reitos.script.common.invocation import Invocation
 from reitos.script.common.job import Attempt
@@ -62,7 +62,7 @@ class StepCommand:
             program = [job_values.generalize(part, values) for part in program]
         variables = {name: [digest(value), digest(job_values.generalize(value, values))]
                      for name, value in own.items()}
-        return cls(program, job_values.mask_options(arguments, job_values.SECRET_OPTION), variables, values,
+        return cls(program, known_keys.hide_arguments(arguments), variables, values,
                    exact, attempt.path, first_job=values)
 
     @classmethod
@@ -70,6 +70,7 @@ class StepCommand:
         """Returns None for a record that is damaged, or that an earlier release has written."""
         try:
             command = cls(**fields)
+            command.arguments = known_keys.hide_arguments(command.arguments)  # an earlier release hid less
             command.general_digest()
         except (TypeError, AttributeError, LookupError):
             return None

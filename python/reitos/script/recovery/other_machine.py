@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import astuple
 from typing import Any
 
+from reitos.autosave.files.inputs.arguments import masked
 from reitos.autosave.saving.timeline.going_back import Ask
 from reitos.carry.origin import Origin
 from reitos.carry.service import Carrier
@@ -27,11 +28,6 @@ from reitos.wording import losses
 from reitos.wording.messages import message
 
 
-def masked(arguments: list[str]) -> list[str]:
-    """Returns them with asterisks in place of secrets."""
-    return list(json.loads(secret_values.masked_json(arguments, {})))
-
-
 def _owner(file: RunFile) -> str:
     """Of a program that a cell started. A cell that runs again has a new one, and starts over."""
     return runs.token_of(os.path.dirname(file.path)) if ".resume.d/" in file.path else ""
@@ -40,7 +36,7 @@ def _owner(file: RunFile) -> str:
 def describe(file: RunFile, carrier: Carrier) -> dict[str, Any]:
     """For the record of a savepoint. The fields are JSON text, because a name need not be UTF-8."""
     ranks = job.read_json(runs.of_script.script_record(file.key)) if runs.of_script else None
-    return {**describe_run(file, masked), "origin": json.dumps(astuple(carrier.origin)),
+    return {**describe_run(file), "origin": json.dumps(astuple(carrier.origin)),
             "owner": _owner(file), "ranks": secret_values.masked_json(ranks, {})}
 
 
@@ -61,17 +57,16 @@ def _unfinished(ask: Ask, file: RunFile,
 
 def has_unfinished(ask: Ask, file: RunFile, script: Script) -> bool:
     """Returns whether a run with the script's arguments has a savepoint. Raises Refusal or Closed."""
-    return any(record["arguments"] == masked(script.arguments) for record, _ in _unfinished(ask, file))
+    return any(masked(record["arguments"]) == masked(script.arguments) for record, _ in _unfinished(ask, file))
 
 
-def _restore_commands(text: str, key: str, arguments: list[str]) -> None:
+def _restore_commands(text: str, key: str) -> None:
     """Of the ranks that the script has started itself; see children/same_script.py."""
     ranks = json.loads(text)
     if ranks is None or runs.of_script is None or not key.isalnum():
         return
-    unmasked = dict(zip(masked(arguments), arguments, strict=True))
     for command in ranks["commands"]:
-        command["words"] = [unmasked.get(word, word) for word in command["words"]]
+        command["words"] = masked(command["words"])  # the store has put this machine's keys back
     path = runs.of_script.script_record(key)
     os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
     job.write_json(path, ranks)
@@ -89,9 +84,7 @@ def adopt(ask: Ask, file: RunFile, script: Script, carrier: Carrier, is_first_ra
     mark = f"run {carrier.origin.folder_id} {record['reitos_run']}"
     if carrier.marks.is_local(Origin(*json.loads(run["origin"]))) or carrier.marks.time_of(mark):
         return
-    if record["arguments"] == masked(script.arguments):
-        record["arguments"] = script.arguments
-    _restore_commands(run["ranks"], record["reitos_run"], script.arguments)
+    _restore_commands(run["ranks"], record["reitos_run"])
     file.adopt(record)
     carrier.marks.add(mark)
     text = message("unfinished-run-in-mirror", host=record["saved_on"])
@@ -107,7 +100,7 @@ def _report_other_folder(ask: Ask, file: RunFile, script: Script) -> None:
     for other in ask("notebook")[0].get("namesakes", ()):
         with contextlib.suppress(Refusal):  # that history is damaged, and this run does not need it
             for record, _ in _unfinished(ask, file, other["lineage"]):
-                is_same = record["sha256"] == script.digest() and record["arguments"] == arguments
+                is_same = record["sha256"] == script.digest() and masked(record["arguments"]) == arguments
                 if is_same and record["folder"] != os.getcwd():
                     report(message("unfinished-run-elsewhere", folder=record["folder"]))
                     return

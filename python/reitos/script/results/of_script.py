@@ -10,6 +10,7 @@ decides whether the job runs, and the others wait for its decision. If none come
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import time
@@ -34,6 +35,7 @@ from reitos.script.results.label import Label, identify_command
 from reitos.script.results.lookup import Lookup
 from reitos.script.steps import step_files
 from reitos.state.common.record import Cell
+from reitos.state.process import secret_values
 from reitos.wording.messages import from_record, message, reason_of, to_record
 
 START_S, DOWNLOAD_S = 120, 3600  # for rank 0 to start, and to get the files
@@ -80,7 +82,7 @@ class ScriptResult:
         self._has_all_ranks = step is None or str(step.size) in ("1", os.environ.get("LOCAL_WORLD_SIZE"))
         if launch.VARIABLE in os.environ:  # a task of srun or mpirun, whose script may have set that variable
             self._has_all_ranks = False
-        self._command = identify_command(script.digest(), other_machine.masked(script.arguments),
+        self._command = identify_command(script.digest(), json.loads(secret_values.masked_json(script.arguments, {})),
                                          step.size if step else 1, sys.flags.optimize)
         ignored = {*keeper.files.ignored, os.path.normpath(script.path)}
         self._watch = sending.follow_inputs(keeper, script.text, script.arguments, ignored)

@@ -33,6 +33,7 @@ from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel import current
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
+from reitos.resources import known_keys
 from reitos.script import Refused, report
 from reitos.script.back.choice import SavepointChoice, describe_run
 from reitos.script.back.fork import ForkChoice
@@ -421,7 +422,7 @@ class Run:
         elif found and not found.fork:
             self._is_restart = restarts.answer(found, keeper, self._file, script.text, self._loading)
         if found and continue_options.AS_SAVED in continue_options.chosen():
-            script.text = names.script_sources[1] = found.source
+            script.text = names.script_sources[1] = known_keys.require(found.source, Refused)
             script.remember_lines()
         if dry_run.is_requested():
             self._show_plan(found)

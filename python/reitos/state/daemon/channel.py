@@ -13,6 +13,7 @@ import select
 import socket
 import time
 
+from reitos.resources import known_keys
 from reitos.state.common import descriptor_origins, own_time
 from reitos.wording.messages import message
 
@@ -77,7 +78,8 @@ def sealed_json(value):
 def read_json(fd):
     """What a file holds that came with a packet."""
     try:
-        return json.loads(os.pread(fd, os.fstat(fd).st_size, 0))
+        text = os.pread(fd, os.fstat(fd).st_size, 0).decode()
+        return json.loads(known_keys.show(text, quote=lambda key: json.dumps(key)[1:-1]))
     finally:
         os.close(fd)
 

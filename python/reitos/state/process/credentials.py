@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import functools
-import hashlib
 import os
 import re
 
+from reitos.resources import known_keys
 from reitos.state.common.errors import SECRET_NAME, SECRET_VALUE
 
 LENGTH_MIN = 8  # characters; a shorter value may match data by chance. See enc_secrets.c.
 WORD_MAX = 15  # characters
-CHECKSUM_ROUNDS = 20_000
 OPTION = "REITOS_STATE_WITHHOLD"
 
-KNOWN_FORMAT = re.compile(
-    r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY-----|\beyJ[\w-]+\.[\w-]+\.|\b(AKIA|ASIA)[A-Z0-9]{16}\b"
-    r"|\b(gh[pousr]_|github_pat_|sk-|xox[abprs]-|hf_|glpat-|AIza)[\w-]{0,40}[A-Za-z0-9]{16}"
-    r"|(?i:\b(password|pwd|accountkey)=[^\s;&])"
-)
+# An environment variable is also withheld for text that would be ordinary in code.
+KNOWN_FORMAT = re.compile("|".join([*known_keys.PATTERNS, r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY-----"
+                                    r"|(?i:\b(password|pwd|accountkey)=[^\s;&])"]))
 PASSWORD_NAME = re.compile(r"PASSW(OR)?D|PASSPHRASE|_PWD$|_PASS$", re.I)
 TOKEN_NAME = re.compile(r"(TOKEN|SECRET|CREDENTIALS?|(API|ACCESS|SECRET|PRIVATE)_?KEY|_PAT)(?![A-Z])", re.I)
 SETTING_NAME = re.compile(
@@ -89,8 +86,4 @@ def is_held_credential(name: str, value: str) -> bool:
     return name.lower().strip("_") == "key" or is_withheld(name, value)
 
 
-@functools.lru_cache(256)
-def checksum(value: str, salt: str) -> str:
-    """Lets a restore recognize the same value. It is stored, so it is slow to compute and only 32 bits long."""
-    data, salt_data = (text.encode("utf-8", "surrogatepass") for text in (value, salt))
-    return hashlib.pbkdf2_hmac("sha256", data, salt_data, CHECKSUM_ROUNDS, 4).hex()
+checksum = functools.lru_cache(256)(known_keys.checksum)

@@ -11,6 +11,8 @@ import itertools
 import struct
 from typing import Any
 
+from reitos.resources import known_keys
+
 MAGIC = b"RTINPUT\n"
 LENGTH = struct.Struct("<I")
 RECENT_MAX = 8 << 10  # characters
@@ -24,7 +26,7 @@ class Archive:
         self.used = len(MAGIC)
 
     def extend(self, inputs: list[str]) -> None:
-        texts = [source.encode(errors="surrogatepass") for source in inputs]
+        texts = [known_keys.hide_source(source).encode(errors="surrogatepass") for source in inputs]
         data = b"".join(LENGTH.pack(len(text)) + text for text in texts)
         end = self.used + len(data)
         if end > len(self.buffer):
@@ -47,7 +49,8 @@ def capture(inputs: list[Any]) -> dict[str, Any]:
     if sum(map(len, recent)) > RECENT_MAX:
         _archive.extend(recent)
     count = len(_archive.inputs)
-    return {"archived": (count, _archive.buffer), "in": inputs[count:]} if count else {"in": inputs}
+    hidden = [known_keys.hide_source(source) if type(source) is str else source for source in inputs[count:]]
+    return {"archived": (count, _archive.buffer), "in": hidden} if count else {"in": hidden}
 
 
 def read(state: dict[str, Any]) -> list[Any]:
@@ -58,4 +61,4 @@ def read(state: dict[str, Any]) -> list[Any]:
         start = offset + LENGTH.size
         offset = start + LENGTH.unpack_from(buffer, offset)[0]
         inputs.append(buffer[start:offset].decode(errors="surrogatepass"))
-    return [*inputs, *state["in"]]
+    return [known_keys.show(source) if type(source) is str else source for source in [*inputs, *state["in"]]]

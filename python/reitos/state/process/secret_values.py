@@ -6,6 +6,9 @@ have the same value. Otherwise the variable is not restored: no other value ever
 
 A secret's key is `LABEL=CHECKSUM`. An answer to getpass() has an empty checksum, so nothing derived from it is
 stored. Keys in older images have only the label.
+
+A key of a known format that is none of those, such as one typed in a cell, is saved in the same way under its
+marker. It stays in the data folder (resources/known_keys.py).
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from reitos.patches.patching import Patch
+from reitos.resources import known_keys
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.names import cell_sources
 from reitos.state.common.restored import SECRET_MISSING, abridged, shown
@@ -27,6 +31,7 @@ from reitos.wording.stored_reasons import stored_reason
 
 JSON_STRING = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
 ASSIGNED_ANSWER = re.compile(r"^\s*(\w+)\s*=.*\bgetpass\(", re.MULTILINE)
+KEY_LENGTH_MAX = 8192  # characters
 INHERITED = "environment "  # prefix of the keys of secrets that the process started with
 
 included: set[str] = set()  # variables and environment variables that `%reitos include` has opted in
@@ -56,6 +61,9 @@ def begin() -> None:
     secret_stores.watch(add_from_store)
     for secret in vault.read():
         _held[secret.key] = secret
+        if secret.key.startswith(known_keys.PREFIX):
+            known_keys.learn(secret.value)
+            continue
         _environment_values[secret.key] = secret.value
         if secret.variable and not credentials.is_credential(secret.variable, secret.value):
             continue
@@ -147,7 +155,7 @@ def contains_secret(text: str) -> bool:
 
 def is_in_bytes(data: bytes) -> bool:
     """For the content of a file."""
-    distinctive = filter(_is_distinctive, list(_by_value))
+    distinctive = filter(_is_distinctive, [*_by_value, *known_keys.learned.values()])
     return any(secret.encode("utf-8", "surrogatepass") in data for secret in distinctive)
 
 
@@ -186,8 +194,8 @@ def _is_in_source(value: str, namespace: dict[str, Any]) -> bool:
 def hold_variable(name: str) -> str:
     """Keeps the value of an environment variable in the vault, and returns its key."""
     value = os.environ[name]
-    secret = next((s for s in _held.values() if s.value == value), None) or _by_value.get(value)
-    secret = secret or _new_secret(value, name)
+    secret = next((s for s in _held.values() if s.value == value and "=" in s.key), None)
+    secret = secret or _by_value.get(value) or _new_secret(value, name)
     _hold(secret)
     _environment_values[secret.key] = value
     _withheld_environment.add(name)
@@ -203,6 +211,10 @@ def restore_variable(name: str, key: str) -> bool:
     inherited = _inherited.get(key.partition("=")[0].removeprefix(INHERITED))
     for value in inherited, os.environ.get(name):
         if value is not None and ("=" not in key or _matches(key, value)):
+            os.environ[name] = value
+            return True
+    for value in known_keys.search():  # the code may have it as a literal
+        if _matches(key, value):
             os.environ[name] = value
             return True
     return False
@@ -232,6 +244,12 @@ def masked_json(value: object, namespace: dict[str, Any]) -> str:
     return JSON_STRING.sub(lambda string: json.dumps(secrets.sub("********", json.loads(string[0]))), text)
 
 
+def masked_output(value: object, namespace: dict[str, Any]) -> str:
+    """As masked_json(), and with markers in place of keys."""
+    text = masked_json(value, namespace)
+    return JSON_STRING.sub(lambda string: json.dumps(known_keys.hide(json.loads(string[0]))), text)
+
+
 def masked_text(text: str) -> str:
     """Returns the text with asterisks for secrets. Unlike masked_json(), it is for any thread."""
     found = [secret for secret in [*_by_value, *_read_from_files] if secret in text]
@@ -241,7 +259,18 @@ def masked_text(text: str) -> str:
             found.append(secret)
     for secret in sorted(filter(_is_distinctive, found), key=len, reverse=True):
         text = text.replace(secret, "********")
-    return text
+    return known_keys.hide(text)
+
+
+def learn_keys(values: Iterable[object], namespace: dict[str, Any]) -> None:
+    """Learns the keys in the latest code, and the variables that are nothing but a key, as one to be printed is."""
+    for source in cell_sources(namespace)[-1:]:
+        known_keys.hide_source(str(source))
+    for value in values:
+        if type(value) is str and len(value) <= KEY_LENGTH_MAX and not contains_secret(value):
+            for key in known_keys.find(value):
+                if value.lstrip().startswith(key):
+                    known_keys.learn(key)
 
 
 class Concealer:
@@ -259,9 +288,10 @@ class Concealer:
             self._literals[value] = _is_in_source(value, self._namespace)
         return self._literals[value]
 
-    def option(self) -> tuple[tuple[bytes, ...], Callable[..., Any]]:
-        """The encoder's option "secrets" (enc.h)."""
-        return tuple(value.encode("utf-8", "surrogatepass") for value in list(_by_value)), self._conceal
+    def option(self, has_keys: bool = True) -> tuple[tuple[bytes, ...], Callable[..., Any]]:
+        """The encoder's option "secrets" (enc.h). `has_keys` adds the keys of known formats."""
+        values = [*_by_value, *(known_keys.learned.values() if has_keys else ())]
+        return tuple(value.encode("utf-8", "surrogatepass") for value in values), self._conceal
 
     def _conceal(self, v: str | bytes, name: str, is_variable: bool) -> tuple[Any, ...] | None:
         if name in included:
@@ -275,6 +305,11 @@ class Concealer:
             parts = [piece for part in parts for piece in _split(part, secret.value, reference)]
             _hold(secret)
             self._holders.setdefault(name, set()).add(secret.key)
+        for marker, key in sorted(known_keys.learned.items(), key=lambda item: -len(item[1])):
+            if any(key in part for part in parts if isinstance(part, str)):
+                parts = [piece for part in parts for piece in _split(part, key, (marker, "", len(key)))]
+                known_keys.store(marker)
+                _hold(Secret(marker, key, ""))  # for the next node of a cluster
         return None if parts == [text] else (reveal, (name, is_variable, isinstance(v, bytes), *parts))
 
     def commit(self, written: Iterable[str | None]) -> None:
@@ -340,6 +375,8 @@ def reveal(name: str, is_variable: bool, is_bytes: bool, *parts: Any) -> str | b
 
 
 def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) -> str:
+    if key.startswith(known_keys.PREFIX):
+        return known_keys.require(key, Unsaveable)
     secret, current = _held.get(key), os.environ.get(variable, "")
     if secret is None and _matches(key, current):
         secret = _add(current, variable)

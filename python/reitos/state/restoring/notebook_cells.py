@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.process import moved_folder
 
@@ -79,6 +80,13 @@ class NotebookCells:
         if max(self._client_time, path.stat().st_mtime if path.is_file() else 0) <= than:
             return []
         return self.read()[0]
+
+    def read_sources(self) -> list[str]:
+        """Returns the code of the cells, or nothing if they cannot be read."""
+        try:
+            return [entry["source"] for entry in self.read(may_be_old=True)[0]]
+        except (Refusal, Closed):
+            return []
 
     def read(self, name: str | None = None, may_be_old: bool = False) -> tuple[list[Entry], str]:
         """Returns the cells and a description of where they come from. `name`: of another file."""

@@ -20,6 +20,7 @@ from io import open  # the notebook may wrap the builtin one
 from reitos import _state
 from reitos.analysis.names import own_accesses
 from reitos.analysis.source import compiled
+from reitos.resources import known_keys
 from reitos.state.common.names import user_names
 from reitos.state.common.record import GAP_MARK
 from reitos.state.daemon.channel import memory_file
@@ -241,6 +242,7 @@ def check(plan, shell):
             raise NoPlan(message("recompute-process-exited", count=c.count))
         if c.follows_attempt:
             raise NoPlan(message("recompute-cell-continued", count=c.count))
+        known_keys.require(c.source, NoPlan)
         code = compiled(shell.transform_cell(runnable(c)))
         if code is not None and RESULTS & own_accesses(code, deleting_reads=False)[0]:
             raise NoPlan(message("recompute-uses-result", count=c.count))

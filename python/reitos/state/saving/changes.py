@@ -263,6 +263,7 @@ class Changes:
         from reitos.state.objects import placeholders, service_threads
         info, more, sizes, self.just_lost = {}, set(), {}, {}
         concealer = secret_values.Concealer(self.namespace)
+        secret_values.learn_keys(names.values() if only is None else map(names.get, only), self.namespace)
 
         def go():
             self.watchdog.raise_if_stopped()

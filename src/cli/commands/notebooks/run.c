@@ -27,6 +27,7 @@
 #include "cli/runner/resume_plan.h"
 #include "cli/runner/run_io.h"
 #include "cli/runner/run_origin.h"
+#include "state/known_keys.h"
 #include "wire/nb.h"
 
 #define HISTORY_MAX 10000                /* versions that are looked through for what is missing */
@@ -282,7 +283,12 @@ static void pass_over_savepoint(const struct run *r, struct nbrun_conf *nc, char
 static int read_versions(struct run *r, json_t **ret, struct err *e)
 {
     struct err why = {0};
-    int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), ret, &why);
+    /* Versions from a mirror have markers, until this machine has stored the keys in the cells. */
+    autojson json_t *cells = json_deep_copy(json_object_get(r->notebook, "cells"));
+    int rc = known_keys_apply(keep_store_path(r->keep), KEYS_HIDE, cells, e);
+    if (rc < 0)
+        return rc;
+    rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), ret, &why);
     if (rc == 0 || rc == ERR_NOT_FOUND)
         return 0;
     return err_set(e, rc, "%s", why.msg);

@@ -8,6 +8,7 @@
 #include "gateway/kernels/cells.h"
 #include "history/stateask.h"
 #include "journal/cellrun.h"
+#include "state/known_keys.h"
 
 #define MAY_FAIL "_f" /* ends the id of a cell that failed at first, too */
 
@@ -115,7 +116,12 @@ static int plan(const struct kernel *k, const json_t *answer, json_t *cells, str
             return err_set(e, ERR_INVALID,
                            "version %lld was saved by kernel type %s, but this kernel is %s",
                            (long long)json_get_int(v, "version", 0), of, name);
-        if (!replay_omits(json_get_str(json_object_get(v, "cell"), "error", NULL)))
+        const json_t *cell = json_object_get(v, "cell");
+        const char *marker = strstr(json_get_str(cell, "source", ""), KEY_MARKER);
+        if (marker)
+            return err_set(e, ERR_NOT_FOUND,
+                           "a cell needs the key %.20s, which is not on this machine", marker);
+        if (!replay_omits(json_get_str(cell, "error", NULL)))
             json_array_insert(cells, 0, v);
     }
     if (!json_array_size(cells))

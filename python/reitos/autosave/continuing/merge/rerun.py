@@ -17,6 +17,7 @@ from reitos.autosave.continuing.merge.outcome import Kept, Outcome
 from reitos.autosave.continuing.merge.statements import Statement, overlap
 from reitos.autosave.continuing.merge.stored import Stored
 from reitos.autosave.records.history import Cells, Version
+from reitos.resources import known_keys
 from reitos.state.common.host import Host
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
@@ -31,6 +32,7 @@ PURE_BUILTINS = {name: getattr(builtins, name) for name in ("float", "int", "min
 def _execute(source: str, count: int, host: Host) -> None:
     """Runs code of cell [count] in the notebook's namespace. Raises NotResumable if it fails."""
     try:
+        source = known_keys.require(source)
         exec(compile(host.to_python(source), f"<cell [{count}]>", "exec", dont_inherit=True), host.namespace)
     except Exception as error:
         raise NotResumable(message("later-cell-failed", count=count, why=text_of(error))) from None
@@ -96,7 +98,7 @@ class DirectEdit:
         scope = {**self.inputs, "__builtins__": PURE_BUILTINS}
         if self.variable in variables:
             scope[self.variable] = variables[self.variable]
-        exec(self.source, scope)  # noqa: S102
+        exec(known_keys.require(self.source, NotResumable), scope)  # noqa: S102
         variables[self.variable] = scope[self.variable]
 
 

@@ -15,6 +15,7 @@ from reitos import random_generators
 from reitos.autosave.continuing.setup.follower import Follower
 from reitos.autosave.continuing.setup.program import CellProgram, ScriptProgram
 from reitos.patches.patching import Patch
+from reitos.resources import known_keys
 from reitos.state.common import names
 from reitos.state.frames import definitions
 from reitos.state.restoring import image_loader
@@ -84,7 +85,7 @@ class CellRunner:
 
     def _run_source(self, source: str) -> None:
         shell = self._shell
-        text = shell.transform_cell(source)
+        text = shell.transform_cell(known_keys.require(source))
         definitions.add_source(text)
         path = shell.compile.cache(text, 0, raw_code=source)
         tree = shell.transform_ast(ast.parse(text, path))

@@ -8,8 +8,9 @@ import shlex
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from reitos.resources import job_values
+from reitos.resources import job_values, known_keys
 from reitos.state.process import secret_values
+from reitos.wording.messages import message
 
 OPTION = re.compile(r"--?[A-Za-z][\w.-]*")
 ASSIGNMENT = re.compile(r"([-+~]*[A-Za-z][\w./@-]*)=(.*)", re.DOTALL)
@@ -31,7 +32,7 @@ class CommandLine:
         secrets: dict[str, list[str]] = {}
         for shown, word in zip(hidden, other.words, strict=True):
             secrets.setdefault(shown, []).append(word)
-        return [(secrets.get(word) or [word]).pop(0) for word in words]
+        return [(secrets.get(word) or [known_keys.show(word)]).pop(0) for word in words]
 
 
 class Difference(NamedTuple):
@@ -45,9 +46,15 @@ of_run_file: list[str] = []  # the arguments of a savepoint that is too old to h
 
 
 def masked(words: list[str]) -> list[str]:
-    """Returns the words with asterisks in place of secrets."""
-    words = job_values.mask_options(words, job_values.SECRET_OPTION)
-    return list(json.loads(secret_values.masked_json(words, {})))
+    """Returns the words without secrets. The result is the same for the words of a run file, which lack some."""
+    words = list(map(known_keys.show, words))
+    return known_keys.hide_arguments(json.loads(secret_values.masked_json(words, {})))
+
+
+def describe_missing(words: list[str]) -> str:
+    """Returns a message if a result of spelled_as() lacks a secret, so that no code may get it. Otherwise ""."""
+    lacking = [word for word in words if job_values.MASK in word and word not in given.words]
+    return message("secret-argument-missing", arguments=shlex.join(masked(words))) if lacking else ""
 
 
 def _by_option(words: list[str]) -> dict[str, str]:

@@ -35,6 +35,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.resources import job_values
 from reitos.state.common import continue_options
 from reitos.state.common.restored import abridged
+from reitos.state.frames import NotResumable
 from reitos.state.process import moved_folder, packages
 from reitos.wording.messages import message
 
@@ -95,9 +96,11 @@ class RunInputs:
         plan.changes += lines.of_packages(running.get("inputs", {}).get("packages"))
         self._scratch.draft(running.get("inputs", {}), plan, gather)
         changed = ChangedInputs()
-        if self._as_saved:
-            return changed
         old_words = self._saved_line.spelled_as(arguments.given)
+        if self._as_saved:
+            if missing := arguments.describe_missing(old_words):
+                raise NotResumable(missing)
+            return changed
         if old_words != arguments.given.words:
             changed.arguments = old_words
             plan.changes += lines.of_arguments(old_words, arguments.given.words)

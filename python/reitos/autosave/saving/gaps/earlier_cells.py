@@ -18,6 +18,7 @@ from reitos.analysis.source import compiled
 from reitos.autosave import NotResumable
 from reitos.autosave.records import history
 from reitos.autosave.records.history import Version
+from reitos.resources import known_keys
 from reitos.state.common import continue_options
 from reitos.state.common.command_cells import ONLY_COMMAND
 from reitos.state.common.host import Host
@@ -121,7 +122,7 @@ class EarlierCells:
 
 def _execute(cell: recompute.Cell, host: Host) -> None:
     """Runs a cell. One that has failed before may fail again. Raises NotResumable."""
-    source = recompute.runnable(cell)
+    source = known_keys.require(recompute.runnable(cell), NotResumable)
     python = host.to_python(source)
     try:
         code = compile(python, host.register_source(python, source), "exec", host.compiler_flags(), True)

@@ -7,6 +7,8 @@ import re
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
+from reitos.wording.catalogue import KEY_FORMATS
+
 VALUE_BYTES_MIN = 8  # shorter values occur by chance
 OVERLAP_BYTES = 4096
 FILE_BYTES_MAX = 1 << 20
@@ -23,15 +25,8 @@ FILE_NAME = re.compile(
 )
 ASSIGNED_LITERAL = re.compile(r"""\b(\w+)["']?\]?[ \t]*[=:][ \t]*["']([^"'\s{$<]{8,})["']""")
 ASSIGNED_VALUE = re.compile(r"""\b(\w+)["']?[ \t]*[=: ][ \t]*["']?([^"'\s,]{8,})""")
-# Each starts with a literal, which keeps the search fast on large data.
-FORMATS = {
-    "private-key": re.compile(rb"-----BEGIN [A-Z ]{0,20}PRIVATE KEY"),
-    "aws-key": re.compile(rb"AKIA(?<![A-Z0-9+/]AKIA)[A-Z2-7]{16}(?![A-Za-z0-9+/])"),
-    "github-token": re.compile(rb"g(?:h[pousr]_[A-Za-z0-9]{36}|ithub_pat_\w{50})"),
-    "huggingface-token": re.compile(rb"hf_[A-Za-z]{34}"),
-    "api-key": re.compile(rb"sk-(?:(?:proj|ant)-[\w-]{40}|[A-Za-z0-9]{48})"),
-    "url-password": re.compile(rb"://[\w.%-]{1,64}:[\w.%!*+=~-]{4,128}@\w"),
-}
+# In a checkpoint, any byte may stand beside a key, so word boundaries do not count.
+FORMATS = [(name, re.compile(pattern.replace(r"\b", "").encode())) for name, pattern in KEY_FORMATS]
 
 
 class SecretScanner:
@@ -88,7 +83,7 @@ class SecretScanner:
             for value, origin in self.values.items():
                 if value in data:
                     return origin
-            for name, pattern in FORMATS.items():
+            for name, pattern in FORMATS:
                 if name not in self.allowed and pattern.search(data):
                     return name
         return None

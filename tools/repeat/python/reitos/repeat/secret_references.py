@@ -27,7 +27,7 @@ def reveal(is_bytes: bool, *parts: str | tuple[str, str]) -> str | bytes:
 
 def find_secrets(namespace: dict[str, Any]) -> dict[str, str | None]:
     """The secrets seen so far, each with the environment variable that has it now."""
-    values = secret_values.Concealer(namespace).option()[0]
+    values = secret_values.Concealer(namespace).option(has_keys=False)[0]
     variables = {value: name for name, value in sorted(os.environ.items())} if values else {}
     return {text: variables.get(text) for text in map(os.fsdecode, values)}
 
