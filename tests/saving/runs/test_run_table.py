@@ -12,7 +12,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from cli import PYTHON, Cli, code
+from cli import BUILD, PYTHON, Cli, code
+from jupyter_ws import Server
 from live_notebook import has_exited
 from long_cells import CUES, LongCellNotebook, install_cues, start_daemon
 from meta_records import records
@@ -425,6 +426,9 @@ def press_ctrl_c(daemon):
 
 
 STOPS = {"ctrl-c": press_ctrl_c, "sigterm": lambda daemon: daemon.stop(),
+         "route": lambda daemon: Server(daemon.url, daemon.token).api("POST", "api/shutdown", expect=200),
+         "command": lambda daemon: subprocess.run([BUILD / "reitos", "--data", daemon.data, "kill", "--all"],
+                                                  env=daemon.env, check=True, timeout=DEADLINE),
          "kernel": lambda daemon: os.kill(read_all(Path(daemon.data))[0]["pid"], signal.SIGTERM)}
 
 

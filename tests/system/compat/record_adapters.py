@@ -52,6 +52,21 @@ def echo_server():
             server.shutdown()
 
 
+def borrow_libraries(library):
+    for environment, names in BORROWED.items():
+        (packages,) = (REPO / "build" / environment).glob("lib/*/site-packages")
+        for name in names:
+            for path in packages.glob(f"{name}*"):
+                (library / path.name).symlink_to(path)
+
+
+def make_certificate(folder):
+    certificate = folder / "certificate.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=compat",
+                    "-keyout", "/dev/null", "-out", certificate], check=True, capture_output=True)
+    return certificate
+
+
 def daemon_with_libraries(daemon_class, cues):
     (PLACE / "venv").symlink_to(REPO / "build/venv-ml")
     daemon = daemon_in_place(daemon_class, cues, python=PLACE / "venv/bin/python")
@@ -59,19 +74,13 @@ def daemon_with_libraries(daemon_class, cues):
                       MPLCONFIGDIR=str(PLACE / "cache/matplotlib"))
     library = PLACE / "site-packages"
     (library / "safetensors.py").unlink()  # the mock would hide the real one
-    for environment, names in BORROWED.items():
-        (packages,) = (REPO / "build" / environment).glob("lib/*/site-packages")
-        for name in names:
-            for path in packages.glob(f"{name}*"):
-                (library / path.name).symlink_to(path)
+    borrow_libraries(library)
     return daemon
 
 
 def record_objects(daemon, url):
     notebook = Notebook(daemon, "objects/a.ipynb")
-    certificate = PLACE / "root/objects/certificate.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=compat",
-                    "-keyout", "/dev/null", "-out", certificate], check=True, capture_output=True)
+    certificate = make_certificate(PLACE / "root/objects")
     notebook.run(f"url, certificate = {url!r}, {certificate.read_text()!r}")
     for case in CASES.values():
         notebook.run(GUARD + case.setup, timeout=scaled(300))
