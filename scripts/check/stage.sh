@@ -135,6 +135,7 @@ stage_setup() {
     scripts/testenv.sh launchers tests/envs/launchers-requirements.txt
     scripts/testenv.sh tensorflow tests/envs/tensorflow-requirements.txt
     tests/lib/doubles/build.sh
+    tests/lib/doubles/build_operators.sh
     scripts/demo.sh --setup
     scripts/promtool.sh >/dev/null
     scripts/les.sh

@@ -51,13 +51,20 @@ def build_doubles():
     subprocess.run([REPO / "tests/lib/doubles/build.sh"], check=True)
 
 
+@functools.cache
+def build_operators():
+    subprocess.run([REPO / "tests/lib/doubles/build_operators.sh"], check=True)
+
+
 class CudaDouble:
     """Pass `env` to Daemon(env=), or `environ()` to subprocess. Each context takes `context_mib`.
 
     `driver` is the output of `build.sh driver`, which has no runtime for PyTorch.
+    With `computes`, PyTorch's CUDA operators run their CPU kernels. Otherwise they leave memory as it is.
     """
 
-    def __init__(self, folder, gpus=1, memory_mib=1024, context_mib=8, trace=False, driver=None, **knobs):
+    def __init__(self, folder, gpus=1, memory_mib=1024, context_mib=8, trace=False, driver=None,
+                 computes=False, **knobs):
         assert 0 <= gpus <= GPUS_MAX and context_mib > 0
         if driver is None:
             build_doubles()
@@ -82,6 +89,10 @@ class CudaDouble:
             "LD_PRELOAD": None if driver else ":".join(str(DOUBLES / "preload" / name) for name in PRELOADED),
             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
         }
+        if computes:
+            build_operators()
+            # PyTorch would otherwise run some operators as Triton kernels.
+            self.env.update(CUDA_DOUBLE_OPERATORS=str(DOUBLES / "operators.so"), TORCH_DISABLE_NATIVE_JIT="1")
         self.set(checkpoint_api=True, queries_block=True, cuda_version=13020, nvml={"gpus": gpus})
         self.set(**knobs)
 

@@ -1,7 +1,7 @@
 """PyTorch trainings on a GPU double whose driver refuses checkpoints, and a student who needs their memory.
 
-The doubles only copy, so each step mixes its number into a row of the weights by way of the host. The result
-depends on every step, and on every byte having survived.
+Model needs no doubles that compute: each step mixes its number into a row of the weights by way of the
+host. The result depends on every step, and on every byte having survived.
 """
 
 from pathlib import Path

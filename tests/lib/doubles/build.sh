@@ -59,6 +59,7 @@ echo 'libcudart.so.13 { global: cuda*; __cuda*; local: *; };' > runtime.map
 link_library no-checkpoint/libcuda.so.1 driver*.o machine.o -Wl,--version-script=no-checkpoint.map
 link_library preload/libcudart.so.13 runtime*.o -Wl,--version-script=runtime.map
 # Interposes on cuBLAS and cuDNN instead of replacing them, because other libraries link to the real ones.
-link_library preload/libcublas_double.so cublas_generated.o hide_driver.o preload/libcudart.so.13
+link_library preload/libcublas_double.so cublas_generated.o hide_driver.o operator_loader.o \
+    preload/libcudart.so.13
 link_library preload/libcudnn_double.so cudnn*.o preload/libcudart.so.13
 echo "$inputs" > stamp

@@ -77,6 +77,7 @@ CUresult checkpoint_start_thread(void); /* sets driver.process */
 /* The caller holds driver.mutex. */
 void stream_submit(CUstream stream, const struct transfer *transfer);
 void stream_complete_all(void);
+CUresult stream_complete_for_launch(CUstream stream); /* fails while it captures */
 void memory_transfer(const struct transfer *transfer);
 void memory_free_context(CUcontext context);
 bool memory_has_managed(void);
@@ -84,6 +85,7 @@ void memory_corrupt(void);
 void memory_discard(CUdeviceptr p, size_t size);
 bool virtual_is_accessible(CUdeviceptr p, size_t size);
 void *memory_contents(CUdeviceptr p, size_t size); /* NULL unless one allocation has the range */
+void *memory_mapped_contents(CUdeviceptr p, size_t size); /* also NULL if it is not mapped */
 
 /* A range of device addresses that takes no device memory. These lock driver.mutex. */
 CUresult memory_reserve_range(CUdeviceptr *ret, size_t size);

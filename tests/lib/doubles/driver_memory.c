@@ -152,6 +152,11 @@ static bool is_illegal(CUdeviceptr p, size_t size)
     return a && a->kind == RANGE && !virtual_is_accessible(p, size);
 }
 
+void *memory_mapped_contents(CUdeviceptr p, size_t size)
+{
+    return is_illegal(p, size) ? NULL : memory_contents(p, size);
+}
+
 void memory_transfer(const struct transfer *t)
 {
     if (is_illegal(t->to, t->size) || is_illegal(t->from, t->size)) {

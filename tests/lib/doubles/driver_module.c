@@ -1,11 +1,12 @@
 /* TEST DOUBLE of libcuda.so.1: modules and launches. A function is its module.
  *
  * No PTX is executed. Two modules are recognized by their text: one with a trap instruction, and
- * the digest kernel, whose C source runs here on the host instead.
+ * the digest kernel, whose C source runs here on the host instead. So does a host kernel.
  */
 #include "driver.h"
 
 #include "../../python/reitos_state/digest_kernel.h"
+#include "host_kernel.h"
 
 static char trap_module, digest_module, other_module;
 
@@ -62,6 +63,30 @@ static CUresult launch_digest(uint32_t threads, uint32_t count)
     return CUDA_SUCCESS;
 }
 
+/* The caller holds driver.mutex. A GPU would report an illegal address only at a later call. */
+static CUresult run_host_kernel(const struct host_kernel *kernel, CUstream stream)
+{
+    TRY(stream_complete_for_launch(stream));
+    for (size_t i = 0; i < kernel->count; i++) {
+        struct device_range *range = &kernel->ranges[i];
+        range->contents = memory_mapped_contents((CUdeviceptr)range->address, range->size);
+        if (range->size && !range->contents) {
+            driver.process->fatal_error = CUDA_ERROR_ILLEGAL_ADDRESS;
+            return CUDA_ERROR_ILLEGAL_ADDRESS;
+        }
+    }
+    kernel->run(kernel->argument);
+    return CUDA_SUCCESS;
+}
+
+static CUresult launch_host_kernel(const struct host_kernel *kernel, CUstream stream)
+{
+    TRY(lock_running());
+    CUresult result = run_host_kernel(kernel, stream);
+    pthread_mutex_unlock(&driver.mutex);
+    return result;
+}
+
 CUresult cuModuleLoadData(CUmodule *ret, const void *image)
 {
     ENTER_CONTEXT();
@@ -92,6 +117,8 @@ CUresult cuLaunchKernel(CUfunction function, unsigned grid_x, unsigned grid_y, u
     if ((void *)function == &digest_module)
         return launch_digest(grid_x * block_x, *(uint32_t *)parameters[0]);
     TRY(submit_work());
+    if ((void *)function == HOST_KERNEL)
+        return launch_host_kernel(parameters[0], stream);
     if ((void *)function == &trap_module)
         driver.process->fatal_error = CUDA_ERROR_LAUNCH_FAILED;
     return CUDA_SUCCESS;

@@ -89,6 +89,13 @@ void stream_complete_all(void)
     complete(NULL, NULL, submitted);
 }
 
+CUresult stream_complete_for_launch(CUstream stream)
+{
+    REQUIRE(!capture_of(resolve(stream)), CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED);
+    complete(NULL, resolve(stream), submitted);
+    return CUDA_SUCCESS;
+}
+
 /* Returns the length of the list. */
 static size_t append(struct operation **link, CUstream stream, const struct transfer *transfer)
 {

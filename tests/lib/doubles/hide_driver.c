@@ -4,6 +4,8 @@
 #include <stdbool.h>
 #include <string.h>
 
+#include "operator_loader.h"
+
 __attribute__((noinline)) static bool is_hidden(const char *file, const void *caller)
 {
     Dl_info info;
@@ -16,6 +18,7 @@ void *dlopen(const char *file, int mode)
     void *(*next)(const char *, int) = dlsym(RTLD_NEXT, "dlopen");
     if (is_hidden(file, __builtin_return_address(0)))
         file = "/no-driver-for-nvidia-libraries";
+    load_operators_with(file, mode);
     /* This must compile to a jump: glibc finds the search path by the return address. */
     return next(file, mode);
 }

@@ -6,6 +6,7 @@
 #include <pthread.h>
 
 #include "export_table.h"
+#include "host_kernel.h"
 #include "machine.h"
 
 __thread cudaError_t last_error;
@@ -182,6 +183,9 @@ cudaError_t cudaLaunchKernel(const void *f, dim3 grid, dim3 block, void **args, 
                              cudaStream_t stream)
 {
     ENTER_CONTEXT();
+    /* A test that expects values must not get those that an empty launch leaves in memory. */
+    if (f != HOST_KERNEL && getenv(OPERATORS_ENV))
+        TRY(cudaErrorNotSupported);
     TRY(CU(cuLaunchKernel)((CUfunction)f, grid.x, grid.y, grid.z, block.x, block.y, block.z, shared,
                            stream, args, NULL));
     return cudaSuccess;

@@ -23,7 +23,7 @@ _open = []  # the newest decides the cards' size: a module's lab is idle while a
 class RealGpu:
     environ = CudaDouble.environ
 
-    def __init__(self, cards, folder, gpus=1, memory_mib=1024, context_mib=8, **knobs):
+    def __init__(self, cards, folder, gpus=1, memory_mib=1024, context_mib=8, computes=True, **knobs):
         if not 0 < gpus <= len(cards):
             pytest.skip(f"needs {gpus} GPUs of one model")
         self._require_no_faults(knobs)

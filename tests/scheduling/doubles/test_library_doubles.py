@@ -1,4 +1,4 @@
-"""Transformers, cuDNN layers and pynvml run unchanged on the test doubles, which compute nothing."""
+"""Transformers, cuDNN layers and pynvml run unchanged on the test doubles, whose launches are empty here."""
 
 import subprocess
 
