@@ -7,12 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from cuda_double import ML_PYTHON
+import run_status
+from aside_lab import NO_CHECKPOINTS
+from cuda_double import ML_PYTHON, CudaDouble
 from daemon import BUILD, free_port
 from kernel_faults import find_shim
+from long_cells import install_cues
 from offload_lab import OffloadLab
+from plain_gpu import NO_CUES, WEIGHTS, plain_lines
 from queued_run import torchrun
-from waiting import DEADLINE, wait_until
+from waiting import DEADLINE, scaled, wait_until
 
 HANDOVERS = [2, pytest.param(50, marks=pytest.mark.extended)]
 SCRIPT = """
@@ -104,6 +108,30 @@ lightning.Trainer(accelerator="cpu", devices=2, strategy="ddp", max_epochs=-1, b
     net, torch.utils.data.DataLoader(torch.ones(64, 2)))
 print(net.held.check())
 """
+# After its fifth step it only evaluates until the test lets it go on, so its weights do not depend on timing.
+TRAINING = """
+import torch
+from torch import nn
+torch.manual_seed(0)
+table = nn.Embedding(140 << 14, 16).requires_grad_(False)  # 140 MiB
+model = nn.Sequential(table, nn.Linear(16, 8), nn.ReLU(), nn.Dropout(0.2), nn.Linear(8, 1)).cuda()
+optimizer = torch.optim.AdamW(model[1:].parameters(), 0.01)
+initial, step = weights(model), 0
+while step < 16:
+    if step == 5 and report():
+        assert model[:2](rows).isfinite().all()
+        continue
+    rows = torch.randint(140 << 14, (8,), device="cuda")
+    optimizer.zero_grad()
+    loss = (model(rows) - 1).square().mean()
+    loss.backward()
+    optimizer.step()
+    step += 1
+    save_if(step == 8)
+    kill_if(step == 13)
+assert weights(model) != initial
+print(weights(model))
+"""
 RANKS = "rank0", "rank1"
 
 
@@ -158,6 +186,25 @@ def test_a_script_that_is_stopped_without_its_memory_saves_its_last_step(job, nu
     again = subprocess.run(process.args, cwd=lab.lab.daemon.root, env=lab.lab.daemon.env, text=True,
                            capture_output=True, timeout=DEADLINE, check=True)
     assert again.stdout == f"exact {steps}\n", again.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(1500)
+def test_an_offloaded_training_is_killed_and_ends_with_the_weights_of_plain_python(job, tmp_path):
+    cues = "from autosave_cues import kill_if, save_if\nfrom training import report\n"
+    variables = {"PYTHONPATH": f"{tmp_path}:{install_cues(tmp_path)}", "REITOS_STATE_AUTOSAVE": "1000000"}
+    plain_gpu = CudaDouble(tmp_path / "plain", computes=True)
+    with plain_lines(plain_gpu, f"{NO_CUES}def report(): return False\n{WEIGHTS}{TRAINING}") as expected:
+        lab, process = job(cues + WEIGHTS + TRAINING, variables=variables,
+                           knobs={**NO_CHECKPOINTS, "computes": True})
+        lab.hand_over(2)
+        lab.stop()
+        assert process.wait(DEADLINE) == -signal.SIGKILL
+        again = subprocess.run(process.args, cwd=lab.lab.daemon.root, env=lab.lab.daemon.env | variables,
+                               text=True, capture_output=True, timeout=scaled(400), check=False)
+        assert (again.returncode, again.stdout.splitlines()) == (0, expected), again.stderr
+    [status] = run_status.read_all(Path(lab.lab.daemon.data))
+    assert status["verification"]["code"] == "witness-verified", again.stderr
 
 
 @pytest.mark.parametrize("times", HANDOVERS)
