@@ -15,7 +15,6 @@ from doctor_command import attach_gpus
 from long_cells import install_cues
 from ml_sessions import ENVIRONMENT
 from plain_gpu import NO_CUES, WEIGHTS, plain_lines
-from verification_lines import verifications_in
 from waiting import scaled
 
 # The first scale overflows float16. The scaler therefore skips steps, and later keeps raising its scale.
@@ -90,4 +89,4 @@ def test_a_killed_script_is_verified_and_ends_with_the_weights_of_plain_python(t
             assert continued.out.splitlines()[-1] == expected[-1], continued.err
         [status] = run_status.read_all(cli.data)
     assert status["verification"]["code"] == "witness-verified", continued.err
-    assert verifications_in(continued.err.splitlines()) == ["reitos: " + status["verification"]["text"]]
+    assert continued.err.count(f"reitos: {status['verification']['text']}\n") == 1, continued.err

@@ -2,13 +2,15 @@
 
 import pytest
 from gpu_lab import GpuLab
+from plain_gpu import WEIGHTS, plain_lines
 from waiting import wait_until
 
 GPU_MIB = 2048
 # Beyond the model, in MiB. The largest three cannot share a GPU, and all together exceed both GPUs.
 EXTRA_MIB = (0, 0, 0, 0, 500, 1100, 1300, 1500)
-MODEL = """import torch
+MODEL = WEIGHTS + """import os, torch
 from torch import nn
+torch.manual_seed(0)
 device = 'cuda' if torch.cuda.is_available() else 'cpu'
 model = nn.Sequential(nn.Conv2d(1, 4, 3), nn.ReLU(), nn.Flatten(), nn.Linear(16, 1))
 mark = os.getpid()
@@ -17,27 +19,32 @@ model = model.to(device)
 opt = torch.optim.AdamW(model.parameters())
 X, y = torch.randn(8, 1, 4, 4).to(device), torch.randn(8, 1).to(device)"""
 TRAIN = "opt.zero_grad(); loss = nn.functional.mse_loss(model(X), y); loss.backward(); opt.step()"
-CHECK = "print(loss.device, bool((model.table.cpu() == mark).all()), os.getpid() == mark)"
-INTACT = "cuda:0 True True\n"
+CHECK = "print(loss.device, bool((model.table.cpu() == mark).all()), os.getpid() == mark, weights(model))"
+INTACT = "cuda:0 True True "
+PLAIN = f"{MODEL}\nfor _ in range(20):\n    {TRAIN}\n    print(weights(model))"
 # Stands for a large model. It comes from PyTorch's allocator, but is not saved and takes no host memory.
 GROW = "weights = torch.cuda.caching_allocator_alloc({} << 20)"
 
 
 class Student:
-    def __init__(self, lab):
+    def __init__(self, lab, plain_weights):
+        self.plain_weights, self.steps = plain_weights, 0
         self.lab, self.notebook = lab, lab.notebook()
         self.pid, self.cell = self.notebook.pid(), None
         self.flag = lab.folder / f"{self.notebook.name}.training"
 
     def submit(self, code):
         self.cell = self.notebook.c.execute_async(f"{code}\n{TRAIN}\n{CHECK}")
+        self.steps += 1
 
     def finish(self):
         self.flag.unlink(missing_ok=True)
         result = self.notebook.collect(self.cell)
-        assert (result.status, result.text) == ("ok", INTACT), result.reply
+        expected = f"{INTACT}{self.plain_weights[self.steps - 1]}\n"
+        assert (result.status, result.text) == ("ok", expected), result.reply
 
     def start_training(self):
+        self.steps += 1
         self.submit(f"{TRAIN}\nopen({str(self.flag)!r}, 'w').close()\n"
                     f"while os.path.exists({str(self.flag)!r}): model(X); time.sleep(0.05)")
 
@@ -55,7 +62,7 @@ def run_together(students, codes):
 @pytest.fixture
 def lab(tmp_path, brokered):
     lab = GpuLab(tmp_path, gpus=2, torch=True, brokered=brokered, shared=True,
-                 knobs={"memory_mib": GPU_MIB, "context_mib": 32, "handover_ms_per_gib": 45})
+                 knobs={"memory_mib": GPU_MIB, "context_mib": 32, "handover_ms_per_gib": 45, "computes": True})
     yield lab
     lab.close()
 
@@ -92,10 +99,12 @@ def check_nobody_waits_beside_an_idle_gpu(cuda, large):
 
 @pytest.mark.quick_with_broker
 def test_eight_notebooks_on_two_gpus(lab):
-    students = [Student(lab) for _ in EXTRA_MIB]
-    check_small_models_run_side_by_side(lab.cuda, students)
-    check_large_models_swap(lab.cuda, students)
-    check_nobody_waits_beside_an_idle_gpu(lab.cuda, students[-3:])
-    assert students[0].notebook.run(GROW.format(GPU_MIB), "error").reply["ename"] == "OutOfMemoryError"
-    run_together(students, [""] * len(students))
+    with plain_lines(lab.cuda, PLAIN) as plain_weights:
+        assert len(set(plain_weights)) == len(plain_weights)
+        students = [Student(lab, plain_weights) for _ in EXTRA_MIB]
+        check_small_models_run_side_by_side(lab.cuda, students)
+        check_large_models_swap(lab.cuda, students)
+        check_nobody_waits_beside_an_idle_gpu(lab.cuda, students[-3:])
+        assert students[0].notebook.run(GROW.format(GPU_MIB), "error").reply["ename"] == "OutOfMemoryError"
+        run_together(students, [""] * len(students))
     assert lab.cuda.failed_restores() == 0

@@ -1,4 +1,4 @@
-"""Unmodified notebooks with the CUDA build of PyTorch, on test doubles that copy but do not compute."""
+"""Unmodified notebooks with the CUDA build of PyTorch, on test doubles. They compute only where a test says so."""
 
 import json
 
@@ -6,13 +6,15 @@ import pytest
 from broker import BrokerClient
 from daemon import REPO
 from gpu_lab import GpuLab, await_notice
+from plain_gpu import WEIGHTS, plain_lines
 from variations import quick_and_extended, with_broker
 from waiting import wait_until
 
 HABITS = json.loads((REPO / "tests/lib/data/ml-habits.json").read_text())
-# With its context and cuBLAS workspace, one model takes more than half of the GPU's 128 MiB.
-MODEL = """import torch
+COMPUTING = {"computes": True}
+MODEL = """import os, torch
 from torch import nn
+torch.manual_seed(0)
 device = 'cuda' if torch.cuda.is_available() else 'cpu'
 model = nn.Sequential(nn.Linear(4, 8), nn.ReLU(), nn.Linear(8, 1))
 model.register_buffer('table', torch.full((10 << 20,), os.getpid(), dtype=torch.int32))
@@ -24,6 +26,7 @@ TRAIN = """for step in range(2):
     opt.zero_grad(); loss = nn.functional.mse_loss(model(X), y); loss.backward(); opt.step()"""
 CHECK = """intact = bool((model.table.cpu() == mark).all())
 print(model[0].weight.device, loss.device, intact, os.getpid() == mark)"""
+REPORT = "print(weights(model))"
 NO_GRAD = "with torch.no_grad(): model(X[:1])"
 PIN = "torch.ones(2).pin_memory()"
 CPU_TRAINING = """import torch
@@ -46,6 +49,11 @@ def lab(shared_lab):
     assert shared_lab.cuda.peak_processes() == 1
 
 
+def trained_weights(lab):
+    """A context manager for plain Python's weights before TRAIN, and after it has run once and twice."""
+    return plain_lines(lab.cuda, "\n".join([WEIGHTS, MODEL, REPORT, TRAIN, REPORT, TRAIN, REPORT]))
+
+
 def run_together(notebooks, code):
     cells = [notebook.c.execute_async(code) for notebook in notebooks]
     results = [notebook.collect(cell) for notebook, cell in zip(notebooks, cells, strict=True)]
@@ -54,20 +62,25 @@ def run_together(notebooks, code):
 
 
 @pytest.mark.parametrize("count", quick_and_extended([3, 8], [3]))
-def test_notebooks_take_turns(lab, count):
-    notebooks = [lab.notebook() for _ in range(count)]
-    run_together(notebooks, MODEL)
-    run_together(notebooks, TRAIN)
-    assert run_together(notebooks, CHECK) == {"cuda:0 cuda:0 True True\n"}
+def test_notebooks_take_turns(gpu_lab, count):
+    lab = gpu_lab(torch=True, knobs=COMPUTING)
+    with trained_weights(lab) as (initial, once, _):
+        notebooks = [lab.notebook() for _ in range(count)]
+        run_together(notebooks, WEIGHTS + MODEL)
+        run_together(notebooks, TRAIN)
+        assert run_together(notebooks, f"{CHECK}\n{REPORT}") == {f"cuda:0 cuda:0 True True\n{once}\n"}
+    assert once != initial
     assert lab.cuda.used() > 40 << 20
 
 
 def test_turns_without_the_checkpoint_api(gpu_lab):
     """The models also exceed what is copied after each cell."""
-    lab = gpu_lab(torch=True, knobs={"checkpoint_api": False}, env={"REITOS_DEVICE_MIB": "1"})
-    notebooks = [lab.notebook(MODEL, TRAIN) for _ in range(2)]
-    for notebook in notebooks:
-        assert notebook.text(f"{TRAIN}\n{CHECK}") == "cuda:0 cuda:0 True False"
+    lab = gpu_lab(torch=True, knobs={"checkpoint_api": False, **COMPUTING}, env={"REITOS_DEVICE_MIB": "1"})
+    with trained_weights(lab) as (_, once, twice):
+        notebooks = [lab.notebook(WEIGHTS + MODEL, TRAIN) for _ in range(2)]
+        for notebook in notebooks:
+            assert notebook.text(f"{TRAIN}\n{CHECK}\n{REPORT}") == f"cuda:0 cuda:0 True False\n{twice}"
+    assert twice != once
 
 
 def test_crash_restores_to_the_gpu_after_waiting(lab):

@@ -1,4 +1,4 @@
-"""What a witness asks of the driver, on the test doubles. They compute nothing, so the loop only copies."""
+"""What a witness asks of the driver, on the test doubles. The loop only copies, on a side stream."""
 
 import json
 import os

@@ -20,7 +20,7 @@ def digest(arrays):
 
 
 def of_tensors(state):
-    return digest(tensor.detach().numpy() for _, tensor in sorted(state.items()))
+    return digest(tensor.detach().cpu().numpy() for _, tensor in sorted(state.items()))
 
 
 def _unmeasured(value):

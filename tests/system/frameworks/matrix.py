@@ -82,10 +82,11 @@ def stock_names(framework):
 
 
 class Bench(contextlib.ExitStack):
-    """Starts its processes when they are first needed."""
+    """Starts its processes when they are first needed. `gpu` describes one that `env` selects, as JSON."""
 
-    def __init__(self, framework, overlay, env=None):
+    def __init__(self, framework, overlay, env=None, gpu=None):
         super().__init__()
+        self._gpu = gpu
         self.framework, self.overlay = framework, overlay
         self._folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="reitos-frameworks-")))
         self._uploads = self.enter_context(upload_mock.receiving())
@@ -119,7 +120,7 @@ class Bench(contextlib.ExitStack):
     def expected(self, run):
         """A context manager for plain Python's result."""
         harness = [(HERE / name).read_text() for name in (*FOR_KERNELS, "upload_mock.py")]
-        return plain_result(lambda: self._run_plain(run), [self._cells(run), SETTINGS, harness],
+        return plain_result(lambda: self._run_plain(run), [self._cells(run), SETTINGS, harness, self._gpu],
                             environments(self.overlay))
 
     @contextlib.contextmanager

@@ -1,12 +1,10 @@
 """The libraries continue on the CUDA doubles with their defaults, which differ from those on a CPU.
 
-Launches compute nothing there, so these tests compare what is copied and what Python counts. A loss is
-whatever its memory held before, so the witness is removed before a cell continues.
+The doubles run PyTorch's CPU kernels. Each training must be verified, and end as it does in plain Python.
 """
 
 import re
 from dataclasses import replace
-from pathlib import Path
 
 import hub_layers
 import pytest
@@ -15,6 +13,7 @@ from drivers import ReitosKernel, ReitosServer
 from lightning_runs import LIGHTNING
 from matrix import PYTHON, Bench
 from ml_sessions import ENVIRONMENT
+from plain_gpu import NO_CUES, WEIGHTS, describe_gpu, plain_lines
 from scenario import CUES, run_all
 from trainer_runs import TRAINER
 
@@ -37,6 +36,7 @@ def layers():
     "Returns the packages from which the layers have their forward()."
     return sorted({{each.forward.__module__.partition(".")[0] for each in model.modules()}})
 """
+REPORT = "model.eval(); model.train()\nprint(layers(), weights(model))"
 # name -> (the kind of model, the set-up, the training)
 TRAININGS = {
     "loop": ("gpt2", "model.train(); optimizer = torch.optim.AdamW(model.parameters())", """
@@ -59,17 +59,26 @@ for i, batch in enumerate(loader, 1):
 }
 
 
-@pytest.fixture
-def gpu(tmp_path):
-    """Returns the environment of one GPU, with the double of the Hub's layers."""
-    cuda = CudaDouble(tmp_path, gpus=1, memory_mib=4096)
-    return {**cuda.env, **hub_layers.install(tmp_path / "hub")}
+@pytest.fixture(scope="module")
+def cuda(tmp_path_factory):
+    return CudaDouble(tmp_path_factory.mktemp("gpu"), memory_mib=4096, computes=True)
 
 
-def continue_without_witness(kernel):
-    for path in Path(kernel.server.data).rglob("witness"):
-        path.unlink()
-    return kernel.continue_cell()
+@pytest.fixture(scope="module")
+def layers(cuda):
+    """Returns the variables that select the double of the Hub's layers."""
+    return hub_layers.install(cuda.folder.parent / "hub")
+
+
+@pytest.fixture(scope="module")
+def gpu_env(cuda, layers):
+    return {name: value for name, value in (cuda.env | layers).items() if value is not None}
+
+
+def continue_verified(kernel):
+    output = kernel.continue_cell()
+    assert not output.error, (output.text()[-3000:], kernel.notices)
+    assert [code for code, _ in kernel.verifications] == ["witness-verified"], kernel.verifications
 
 
 def assert_quiet(kernel):
@@ -77,37 +86,44 @@ def assert_quiet(kernel):
 
 
 @pytest.mark.parametrize("name", TRAININGS)
-def test_pretrained_model_continues_with_the_layers_of_the_hub(gpu, name):
+def test_pretrained_model_continues_with_the_layers_of_the_hub(cuda, layers, gpu_env, name):
     kind, setup, training = TRAININGS[name]
-    env = {**ENVIRONMENT, **gpu, "REITOS_PRELOAD": "json", "REITOS_STATE_AUTOSAVE": "1000000"}
-    report = "model.eval(); model.train()\nprint(layers(), model.get_input_embeddings().weight.cpu().tolist())"
-    with ReitosServer(python=PYTHON, env=env) as server, ReitosKernel(server, name) as kernel:
-        *_, before = run_all(kernel, [CUES, MODEL.format(kind=kind), setup, report])
+    env = {**ENVIRONMENT, **gpu_env, "REITOS_PRELOAD": "json", "REITOS_STATE_AUTOSAVE": "1000000"}
+    cells = [WEIGHTS, MODEL.format(kind=kind), setup, REPORT]
+    with (plain_lines(cuda, "\n".join([NO_CUES, *cells, training, REPORT]), **layers) as expected,
+          ReitosServer(python=PYTHON, env=env) as server, ReitosKernel(server, name) as kernel):
+        *_, before = run_all(kernel, [CUES, *cells])
         assert hub_layers.module_name("activation") in before
         killed = kernel.run(training)
         assert killed.error.startswith("KernelDied"), killed.text()
-        output = continue_without_witness(kernel)
-        assert not output.error, (output.text()[-3000:], kernel.notices)
-        assert run_all(kernel, [report, "print(steps)"]) == [before, "[1, 2, 3, 4, 5, 6]\n"]
+        continue_verified(kernel)
+        after, steps = run_all(kernel, [REPORT, "print(steps)"])
+        assert before != after == expected[-1] + "\n"
+        assert steps == "[1, 2, 3, 4, 5, 6]\n"
         assert_quiet(kernel)
 
 
+@pytest.fixture(scope="module")
+def bench(request, cuda, gpu_env):
+    """The runs of a framework share it."""
+    framework = request.param
+    training, count = re.subn(r'accelerator="cpu",|use_cpu=True,', "", framework.training)
+    assert count == 1
+    with Bench(replace(framework, training=training), None, gpu_env, describe_gpu(cuda)) as made:
+        yield made
+
+
 def stock_runs():
-    """Yields the runs whose course does not depend on a computed value."""
     for framework in LIGHTNING, TRAINER:
         for run in framework.runs:
-            if run.overlay or run.refusal or "step" not in run.points:
-                continue
-            if not re.search("EarlyStopping|Finder", run.covers):
+            if not run.overlay and not run.refusal and "step" in run.points:
                 yield pytest.param(framework, run, id=f"{framework.name}-{run.name}")
 
 
-@pytest.mark.parametrize(("framework", "run"), list(stock_runs()))
-def test_stock_classes_continue_on_the_default_device(gpu, framework, run):
-    training, count = re.subn(r'accelerator="cpu",|use_cpu=True,', "", framework.training)
-    assert count == 1
-    with Bench(replace(framework, training=training), None, gpu) as bench, bench.killed(run, "step") as kernel:
-        output = continue_without_witness(kernel)
-        assert not output.error, (output.text()[-3000:], kernel.notices)
+@pytest.mark.parametrize(("bench", "run"), list(stock_runs()), indirect=["bench"], scope="module")
+def test_stock_classes_continue_on_the_default_device(bench, run):
+    with bench.expected(run) as expected, bench.killed(run, "step") as kernel:
+        continue_verified(kernel)
+        assert bench.result(run, kernel)["results"] == expected["results"]
         assert run_all(kernel, ["print(torch.cuda.max_memory_allocated() > 0)"]) == ["True\n"]
         assert_quiet(kernel)
