@@ -5,7 +5,6 @@ A miss is caught at the first CUDA call, and a false alarm costs a job, so only 
 
 from __future__ import annotations
 
-import gc
 import inspect
 import re
 import sys
@@ -14,7 +13,8 @@ import types
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, instructions
 from reitos.autosave.frames.call_stack import is_library
 from reitos.demand.remote_gpu import DRIVER
-from reitos.state.pytorch import autograd, displaced
+from reitos.state.common import reach
+from reitos.state.pytorch import displaced
 
 CUDA_DEVICE = re.compile(r"cuda(:\d+)?")
 TRAINING_METHODS = {"fit", "train", "evaluate", "validate", "test", "predict", "generate"}
@@ -29,14 +29,8 @@ def _is_cuda_device(value: object) -> bool:
 
 def _holds_cuda_device(roots: list[object], as_text: bool) -> bool:
     """as_text: a string such as "cuda" counts, although it may also be one of a library's choices."""
-    queue, seen = list(roots), set()
-    for value in queue:
-        if _is_cuda_device(value) and (as_text or type(value) is not str):
-            return True
-        if id(value) not in seen and len(queue) < SEARCH_MAX and autograd.is_container(value):
-            seen.add(id(value))
-            queue += gc.get_referents(value)[:ITEMS_MAX]
-    return False
+    held = reach.Traversal(lambda value: reach.data_in(value)[:ITEMS_MAX], SEARCH_MAX).visit(*roots)
+    return any(_is_cuda_device(value) for value in held if as_text or type(value) is not str)
 
 
 class Signs:

@@ -40,7 +40,6 @@ NAMES = """
     state.objects.load
     state.objects.native_types
     state.objects.placeholders
-    state.objects.reach
     state.objects.round_trip
     state.objects.service_threads
     state.objects.temporary_folders

@@ -28,6 +28,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from reitos.analysis import parsing
+from reitos.state.common import reach
 from reitos.state.common.reflection import class_name, is_a, python_class
 from reitos.state.objects.attributes import instance_dict
 
@@ -130,13 +131,10 @@ def _children(v: Any) -> Iterable[object]:
 
 def _texts(roots: Iterable[object]) -> Iterator[str]:
     """Yields the strings that the roots reach, nearest first, and the paths that those strings refer to."""
-    queue = list(roots)
-    for v in itertools.islice(queue, VISITS_MAX):
+    for v in itertools.islice(reach.Traversal(_children, VISITS_MAX).visit(*roots), VISITS_MAX):
         if type(v) is pathlib.PosixPath:
             yield str(v)
-        elif type(v) is not str:
-            queue.extend(_children(v))
-        elif 0 < len(v) <= LENGTH_MAX and "\0" not in v:
+        elif type(v) is str and 0 < len(v) <= LENGTH_MAX and "\0" not in v:
             yield os.path.expanduser(v) if v.startswith("~/") else v
             yield from map("".join, EMBEDDED.findall(v))
             if v.isascii() and v.isupper() and os.path.isfile(os.environ.get(v, "")):

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import gc
 import inspect
-import itertools
 import re
 import sys
 import types
@@ -18,6 +17,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
 from reitos.autosave.files.events import LIBRARY_CODE
+from reitos.state.common import reach
 
 INSPECTS_FILES = re.compile(
     r"\b(l?exists|is_?(file|dir|link|symlink)|l?stat|get(size|[mc]time)|access|samefile)\b"
@@ -28,7 +28,7 @@ INSPECTS_FILES = re.compile(
     r"|\b(returncode|check_output|get(status)?output|[Pp]open)\b|\bstd(out|err)\b"  # a program may skip
     r"|(\b(if|while|return|and|or|not)\b|=).*\b(system|call|run)\(|= *!|%run\b|\b(exec|runpy)\b")
 SOURCES_MAX = 1000
-DEPTH, PARTS_MAX, VALUES_MAX = 4, 200, 20_000  # of the search in variables: levels, per value, per level
+DEPTH, PARTS_MAX, VALUES_MAX = 3, 200, 60_000  # of the search in variables: references, per value, in all
 GENERATED = "<frozen ", "<string>"  # the standard library, and the methods of a dataclass
 
 
@@ -44,19 +44,16 @@ def _parts(value: object) -> list[Any]:
         return []
     if issubclass(type(value), type):
         return [member for base in cast(type, value).__mro__ for member in vars(base).values()]
-    return [type(value), *gc.get_referents(value)[:PARTS_MAX]]
+    return [type(value), *filter(gc.is_tracked, gc.get_referents(value)[:PARTS_MAX])]
 
 
 def _definitions(values: list[Any]) -> Iterator[types.FunctionType | types.ModuleType]:
     """The user's functions and modules among the values, their classes, attributes and items."""
-    for _ in range(DEPTH):
-        for value in values:
-            if type(value) is types.FunctionType and _is_users(value.__code__.co_filename):
-                yield value
-            elif type(value) is types.ModuleType and _is_users(vars(value).get("__file__")):
-                yield value
-        parts = itertools.islice(itertools.chain.from_iterable(map(_parts, values)), VALUES_MAX)
-        values = list({id(part): part for part in parts}.values())
+    for value in reach.Traversal(_parts, VALUES_MAX).visit(*values, depth=DEPTH):
+        if type(value) is types.FunctionType and _is_users(value.__code__.co_filename):
+            yield value
+        elif type(value) is types.ModuleType and _is_users(vars(value).get("__file__")):
+            yield value
 
 
 def may_skip_work(source: str, namespace: Mapping[str, Any]) -> bool:

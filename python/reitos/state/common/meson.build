@@ -36,6 +36,7 @@ state_files = files(
   'own_time.py',
   'plain_data.py',
   'quiet_warnings.py',
+  'reach.py',
   'record.py',
   'reflection.py',
   'restored.py',

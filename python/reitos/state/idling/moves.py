@@ -19,13 +19,13 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from reitos.state.common import departure, descriptor_origins
+from reitos.state.common import departure, descriptor_origins, reach
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import abridged, variable_of
 from reitos.state.idling import library_threads
 from reitos.state.idling.activity import SHOWN_MAX, Activity, ProcessActivity, few
 from reitos.state.idling.os_resources import Census, Unclaimed
-from reitos.state.objects import reach, workers
+from reitos.state.objects import workers
 from reitos.state.process import ambient
 from reitos.wording.messages import message
 
@@ -162,7 +162,7 @@ class MoveRule:
             return set()
         holders = dict(user_names(self._shell.user_ns, self._shell))
         holders[" handlers"] = [getattr(handler(), "stream", None) for handler in vars(logging)["_handlerList"]]
-        reached = reach.find(holders, files.keys(), lambda _: False)
+        reached = reach.find(holders, files.keys())
         held = {files[key][1] for keys in reached.values() for key in keys}
         paths = {path for _, path in files.values() if not departure.is_own_file(path)}
         return paths - held - workers.find_idle().paths

@@ -43,7 +43,6 @@ state_files = files(
   'placeholders.py',
   'polars_objects.py',
   'progress_bars.py',
-  'reach.py',
   'reachable.py',
   'reducers.py',
   'restored_threads.py',

@@ -24,11 +24,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from reitos import adapters
+from reitos.state.common import reach
 from reitos.state.common.errors import SaveTooLarge, Unsaveable
 from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, own_modules, solid_base
 from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.common.saved_as import AS_REDUCE, How
-from reitos.state.objects import built_in, by_attributes, findings, gaps, pickling_code, reach, substitutes
+from reitos.state.objects import built_in, by_attributes, findings, gaps, pickling_code, substitutes
 from reitos.wording import stored_reasons
 from reitos.wording.stored_reasons import LIBRARY_PREFIX, PART_PREFIX, UNCOPYABLE, stored_reason
 

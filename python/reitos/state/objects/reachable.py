@@ -15,9 +15,9 @@ from typing import Any
 
 from reitos import _state
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, codes, instructions
+from reitos.state.common import reach
 from reitos.state.common.reflection import class_name, is_a, lookup, own_modules, python_class
 from reitos.state.frames import frame_reader
-from reitos.state.objects import reach
 from reitos.state.objects.substitutes import is_librarys
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, types.CodeType, types.FrameType})

@@ -15,10 +15,11 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Collection
 from typing import Any
 
+from reitos.state.common import reach
 from reitos.state.common.names import user_names
 from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.common.restored import RUNNING_CELL, abridged, counted, shown
-from reitos.state.objects import attributes, findings, pickling_code, reach
+from reitos.state.objects import attributes, findings, pickling_code
 from reitos.state.objects.attributes import Attributes
 from reitos.state.objects.guarded_reducer import StreamGuard
 from reitos.state.process.caches import ADDRESSES, is_cache_name, is_resource
@@ -302,7 +303,7 @@ def take_notes(namespace: dict[str, Any] | None = None) -> list[str]:
     if _incomplete and namespace:
         variables = {name: v for name, v in user_names(namespace, None).items()
                      if counted(name) and name != "Out"}
-        for name, reached in reach.find(variables, _incomplete, lambda _: False).items():
+        for name, reached in reach.find(variables, _incomplete).items():
             for key in reached:
                 note_loss(name, _incomplete[key][1])
     _incomplete.clear()

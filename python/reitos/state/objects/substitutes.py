@@ -19,6 +19,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NoReturn
 
 from reitos import _state
+from reitos.state.common import reach
 from reitos.state.common.names import user_names
 from reitos.state.common.reflection import (
     MRO,
@@ -130,7 +131,6 @@ def restore_lost(path: str, reason: str) -> Lost:
 
 def find_partial(variables: Mapping[str, object]) -> dict[str, list[Lost]]:
     """The placeholders that each variable can reach, other than through a closed object."""
-    from reitos.state.objects import reach
     alive = dict(_alive)
     found = reach.find(variables, alive, is_closed) if alive else {}
     return {name: [alive[key] for key in keys] for name, keys in found.items()}

@@ -11,11 +11,11 @@ import collections
 import functools
 import gc
 import sys
-import types
 import weakref
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from reitos.state.common import reach
 from reitos.state.common.names import user_names
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -168,30 +168,31 @@ def attach_lost_graph(tensor: Any, status: str, name: str) -> None:
 
 def find_variables(tensors: Iterable[Any], namespace: dict[str, Any]) -> list[str]:
     """The nearest variable that contains each tensor. IPython's output history does not count."""
-    wanted, found, seen = set(map(id, tensors)), set(), {id(namespace)}
+    wanted = set(map(id, tensors))
     if not wanted:
         return []
-    queue = collections.deque((name, value) for name, value in user_names(namespace, None).items()
-                              if name.strip("_0123456789") and name not in ("Out", "_oh", "get_ipython"))
-    budget = MAX_OBJECTS
-    while queue and wanted:
-        name, value = queue.popleft()
+    owners: dict[int, str] = {}  # by id() of an object, the variable that has led to it first
+    roots = []
+    for name, value in user_names(namespace, None).items():
+        if name.strip("_0123456789") and name not in ("Out", "_oh", "get_ipython"):
+            owners.setdefault(id(value), name)
+            roots.append(value)
+
+    def parts_of(holder: object) -> Iterator[object]:
+        for part in filter(gc.is_tracked, reach.data_in(holder)):
+            owners.setdefault(id(part), owners[id(holder)])
+            yield part
+
+    traversal = reach.Traversal(parts_of, MAX_OBJECTS)
+    traversal.seen[id(namespace)] = namespace
+    found = set()
+    for value in traversal.visit(*roots):
         if id(value) in wanted:
             wanted.remove(id(value))
-            found.add(name)
-        elif budget and id(value) not in seen and is_container(value):
-            seen.add(id(value))
-            children = list(filter(gc.is_tracked, gc.get_referents(value)))[:budget]
-            budget -= len(children)
-            queue.extend((name, child) for child in children)
-    return sorted(found) + (["a deeply nested tensor"] if wanted and not budget else [])
-
-
-def is_container(value: object) -> bool:
-    """Whether to search inside it. Code, modules and the shell lead to the whole process."""
-    if issubclass(type(value), (type, types.ModuleType, types.FunctionType, types.FrameType)):
-        return False
-    return not str(type(value).__module__).startswith(("IPython.", "ipykernel.", "logging"))
+            found.add(owners[id(value)])
+        if not wanted:
+            return sorted(found)
+    return sorted(found) + ([] if traversal.is_complete else ["a deeply nested tensor"])
 
 
 def variables_with_live_graphs(namespace: dict[str, Any]) -> list[str]:

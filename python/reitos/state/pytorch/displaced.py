@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from reitos.resources import gate
-from reitos.state.pytorch import autograd, device_memory, wrapper_tensors
+from reitos.state.common import reach
+from reitos.state.pytorch import device_memory, wrapper_tensors
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
@@ -259,20 +260,17 @@ def holds_displaced(values: Iterable[object], namespace: dict[str, object],
     """Whether code that uses only `values` can reach such a tensor. None: there is too much to search."""
     if not _homes:
         return False
-    todo, seen = list(values), {id(namespace)}
-    while todo and len(seen) < SEARCH_MAX:
-        value = todo.pop()
-        if id(value) in seen:
-            continue
-        seen.add(id(value))
+
+    def parts_of(value: object) -> Iterator[object]:
+        is_main_code = callable(value) and getattr(value, "__module__", None) == "__main__"
+        return filter(gc.is_tracked, gc.get_referents(value) if is_main_code else reach.data_in(value))
+
+    traversal = reach.Traversal(parts_of, SEARCH_MAX)
+    traversal.seen[id(namespace)] = namespace
+    for value in traversal.visit(*values):
         if home_of(value) and (not only_waiting or _is_waiting(value)):
             return True
-        is_own_code = callable(value) and getattr(value, "__module__", None) == "__main__"
-        if is_own_code or autograd.is_container(value):
-            todo += filter(gc.is_tracked, gc.get_referents(value))
-    if todo:
-        return None
-    return False
+    return False if traversal.is_complete else None
 
 
 def _find_waiting_tensors(namespace: dict[str, object]) -> list[Tensor]:

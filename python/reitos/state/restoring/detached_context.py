@@ -14,10 +14,10 @@ import types
 from collections.abc import Callable
 from typing import Any
 
+from reitos.state.common.reach import Traversal
 from reitos.state.common.reflection import DICT, MRO
 from reitos.state.objects import open_files, substitutes, temporary_folders
 from reitos.state.objects.load import Context, no_hook
-from reitos.state.objects.reach import Traversal
 from reitos.wording.stored_reasons import stored_reason
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.analysis import names
-from reitos.state.objects.reach import Traversal
+from reitos.state.common.reach import Traversal
 
 
 class GlobalReads:

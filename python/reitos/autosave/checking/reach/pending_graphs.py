@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from reitos.analysis.names import codes
 from reitos.autosave.frames.call_stack import Level, is_library, is_toolkit
 from reitos.state.common.own_time import unqueued_clock
+from reitos.state.common.reach import Traversal, data_in
 from reitos.state.common.reflection import is_a, own_modules
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import BEFORE, Body, number_of
@@ -99,18 +100,13 @@ def _differentiated_values(level: Level, caller_differentiates: bool) -> list[ob
     return [values[name] for name in relevant] + [frame.f_globals[name] for name in read]
 
 
-def _tensors_in(roots: list[object], tensor_type: type) -> Iterator[object]:
-    queue, seen = list(roots), set()  # the queue keeps each object alive, so its id() is not reused
-    for value in queue:
-        if id(value) in seen:
-            continue
-        seen.add(id(value))
-        if is_a(value, tensor_type):
-            yield value
-        elif len(queue) < OBJECTS_MAX and autograd.is_container(value):
-            children = gc.get_referents(value)
-            del children[ITEMS_MAX:-ITEMS_MAX]
-            queue += filter(gc.is_tracked, children)
+def _tensors_in(roots: list[object], tensor_type: type) -> list[object]:
+    def parts_of(value: object) -> Iterator[object]:
+        parts = [] if is_a(value, tensor_type) else data_in(value)
+        del parts[ITEMS_MAX:-ITEMS_MAX]
+        return filter(gc.is_tracked, parts)
+
+    return [value for value in Traversal(parts_of, OBJECTS_MAX).visit(*roots) if is_a(value, tensor_type)]
 
 
 class PendingGraphs:

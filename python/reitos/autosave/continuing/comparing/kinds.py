@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos.autosave.continuing.comparing import containers
-from reitos.state.common import reflection
-from reitos.state.objects import field_rules, reach
+from reitos.state.common import reach, reflection
+from reitos.state.objects import field_rules
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 SCALAR_IDS = frozenset(map(id, SCALARS))  # a metaclass may refuse to be hashed

@@ -26,6 +26,7 @@ from reitos.autosave.continuing.corrections.revision import (
     differs,
     parameter_names,
 )
+from reitos.state.common import reach
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable
 from reitos.wording.messages import message, reason_of
@@ -208,21 +209,19 @@ def reachable(roots: Iterable[object], wanted: list[Any], skipped: set[int]) -> 
     The others exist only in tracebacks and garbage. The search does not enter modules, globals, the shell, or
     the objects whose id() is in `skipped`.
     """
-    seen: set[int] = set()
-    todo = list(roots)
-    while todo:
-        value = todo.pop()
+    def may_enter(value: Any) -> bool:
         kind = type(value)
-        if id(value) in seen or id(value) in skipped:
-            continue
-        if not gc.is_tracked(value) or kind in (types.FrameType, types.TracebackType):
-            continue
-        is_globals = kind is dict and "__builtins__" in value  # type: ignore[operator]
-        is_shell = str(getattr(kind, "__module__", "")).startswith(("IPython.", "ipykernel."))
-        if not (is_globals or is_shell or issubclass(kind, types.ModuleType)):
-            seen.add(id(value))
-            todo += gc.get_referents(value)
-    return [value for value in wanted if id(value) in seen]
+        if not gc.is_tracked(value) or id(value) in skipped:
+            return False
+        if issubclass(kind, (types.ModuleType, types.FrameType, types.TracebackType)):
+            return False
+        if kind is dict:
+            return "__builtins__" not in value
+        return not str(getattr(kind, "__module__", "")).startswith(("IPython.", "ipykernel."))
+
+    traversal = reach.Traversal(lambda value: filter(may_enter, gc.get_referents(value)))
+    reached = set(map(id, traversal.visit(*filter(may_enter, roots))))
+    return [value for value in wanted if id(value) in reached]
 
 
 def _refusal(function: types.FunctionType, reason: str) -> NotResumable:

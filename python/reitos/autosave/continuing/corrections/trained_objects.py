@@ -6,7 +6,6 @@ of the user's classes. The search is bounded, so it can miss a model that is nes
 
 from __future__ import annotations
 
-import collections
 import gc
 import types
 from collections.abc import Iterable
@@ -14,10 +13,10 @@ from typing import Any
 
 from reitos.analysis.names import codes, own_accesses
 from reitos.autosave.continuing.comparing import kinds
+from reitos.state.common import reach
 
 OBJECTS_MAX = 20_000  # for each variable
 PARTS_MAX = 500  # of each object
-OPAQUE = type, types.ModuleType, types.FrameType
 
 
 def _parts_of(value: Any, follows_code: bool) -> list[Any]:
@@ -26,25 +25,18 @@ def _parts_of(value: Any, follows_code: bool) -> list[Any]:
             return [value.__closure__]
         names = {name for code in codes(value.__code__) for name in own_accesses(code)[0]}
         return [value.__closure__, *map(value.__globals__.get, sorted(names))]
-    if issubclass(type(value), OPAQUE) or kinds.package_of(type(value)) in ("IPython", "ipykernel", "logging"):
-        return []
     if type(value) is dict and "__builtins__" in value:
         return []
-    return gc.get_referents(value)[:PARTS_MAX]
+    return reach.data_in(value)[:PARTS_MAX]
 
 
 def held_by(values: Iterable[object], follows_code: bool = False) -> dict[int, object]:
     """Returns the values and their parts by id(). With `follows_code`, a function also holds its globals."""
     found: dict[int, object] = {}
     for value in values:
-        seen = {id(value): value}
-        queue = collections.deque([value])
-        while queue and len(seen) < OBJECTS_MAX:
-            for part in filter(gc.is_tracked, _parts_of(queue.popleft(), follows_code)):
-                if id(part) not in seen:
-                    seen[id(part)] = part
-                    queue.append(part)
-        found |= seen
+        traversal = reach.Traversal(lambda each: filter(gc.is_tracked, _parts_of(each, follows_code)),
+                                    OBJECTS_MAX)
+        found |= {id(part): part for part in traversal.visit(value)}
     return found
 
 

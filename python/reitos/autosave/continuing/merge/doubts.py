@@ -24,10 +24,10 @@ from reitos.autosave.continuing.merge.stored import Stored
 from reitos.autosave.planning import changed_lines
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records.history import Cells
+from reitos.state.common import reach
 from reitos.state.common.host import Host
 from reitos.state.common.reflection import ABSENT, is_a, lookup
 from reitos.state.common.restored import abridged
-from reitos.state.objects import reach
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.process import credentials, secret_values
 from reitos.wording.messages import message
@@ -204,7 +204,7 @@ class Doubts:
         replaced = {id(change.old): path for path, change in changes.items() if self._is_replacement(change)}
         if not replaced:
             return notes
-        found = reach.find(self._used_values(), {*replaced, id(self._host.namespace)}, lambda _: False)
+        found = reach.find(self._used_values(), {*replaced, id(self._host.namespace)})
         for identity, path in replaced.items():
             if holders := sorted(name for name in found if identity in found[name]):
                 notes.setdefault(path, message("holders-keep-old-value", name=path, holders=abridged(holders)))

@@ -17,8 +17,9 @@ from typing import Any
 from reitos.autosave.continuing.comparing import containers, fields, kinds
 from reitos.autosave.continuing.comparing.live import LiveComparer
 from reitos.autosave.continuing.merge import views
+from reitos.state.common import reach
 from reitos.state.common.reflection import DICT, MRO, class_name, is_a
-from reitos.state.objects import attributes, reach
+from reitos.state.objects import attributes
 
 PAIRS_MAX = 200_000  # of objects inside variables. The nearest come first; the others are not followed.
 

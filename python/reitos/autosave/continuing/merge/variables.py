@@ -38,11 +38,11 @@ from reitos.autosave.continuing.merge.references import References
 from reitos.autosave.continuing.merge.stored import Stored
 from reitos.autosave.continuing.merge.three_way import ThreeWayMerge, Versions
 from reitos.autosave.records.history import Cells, History
+from reitos.state.common import reach
 from reitos.state.common.host import Host
 from reitos.state.common.names import is_result
 from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, counted
-from reitos.state.objects import reach
 from reitos.state.process import library_state, modules
 
 COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
@@ -225,7 +225,7 @@ class VariableMerge:
         """Returns the other variables that reach its value."""
         value = self._values[name]
         others = {other: each for other, each in self._values.items() if other != name and counted(other)}
-        found = reach.find(others, {id(value), id(self._host.namespace)}, lambda _: False)
+        found = reach.find(others, {id(value), id(self._host.namespace)})
         return sorted(other for other in found if id(value) in found[other])
 
     def _report_holders(self, name: str) -> None:
@@ -327,7 +327,7 @@ class VariableMerge:
             return False
         if row["bytes"] > COMPARED_BYTES_MAX and not _is_data(self._values[name]):
             wanted = {id(self._saved[other]) for other in replaced}
-            found = reach.find({name: self._values[name]}, {*wanted, id(self._host.namespace)}, lambda _: False)
+            found = reach.find({name: self._values[name]}, {*wanted, id(self._host.namespace)})
             is_holder = not wanted.isdisjoint(found.get(name, ()))
             if is_holder:
                 merge.conflicts.append(FieldPath(name))

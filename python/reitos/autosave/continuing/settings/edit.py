@@ -15,7 +15,7 @@ from reitos.autosave.continuing.comparing import containers, fields, iterators, 
 from reitos.autosave.continuing.comparing.differences import Difference, Differences
 from reitos.autosave.continuing.comparing.fields import Place
 from reitos.autosave.continuing.comparing.scopes import Frame, Scopes
-from reitos.state.common import reflection
+from reitos.state.common import reach, reflection
 from reitos.state.common.reflection import ABSENT
 from reitos.wording.messages import message
 
@@ -141,14 +141,11 @@ def _referents(value: Any) -> Iterable[Any]:
 
 def reachable(roots: Iterable[object], stop_at: tuple[str, ...] = ()) -> dict[int, Any]:
     """Returns, by id(), the objects that the roots lead to, without passing through the classes `stop_at`."""
-    found: dict[int, Any] = {}
-    todo = list(roots)
-    while todo and len(found) < outline.NODES_MAX:
-        value = todo.pop()
-        if type(value) not in kinds.SCALARS and id(value) not in found and not kinds.is_a(value, *stop_at):
-            found[id(value)] = value
-            todo += _referents(value)
-    return found
+    def may_enter(value: object) -> bool:
+        return type(value) not in kinds.SCALARS and not kinds.is_a(value, *stop_at)
+
+    traversal = reach.Traversal(lambda value: filter(may_enter, _referents(value)), outline.NODES_MAX)
+    return {id(value): value for value in traversal.visit(*filter(may_enter, roots))}
 
 
 class Edit:

@@ -27,12 +27,13 @@ from typing import Any
 from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_below, is_result
 from reitos.autosave.files.imports.view import View, delete
-from reitos.state.common import held_files
+from reitos.state.common import held_files, reach
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.process import modules, repeated_imports
 
-OBJECTS_MAX = 50_000  # that are searched for names
-DEPTH_MAX = 5
+OBJECTS_MAX = 250_000  # that are searched for names
+PARTS_MAX = 50_000  # of one object
+DEPTH_MAX = 4  # references from a variable
 PATH_MAX = 4096
 STAMPS = "%Y%m%d", "%y%m%d", "%d%m%Y", "%m%d%Y", "%m%d%H", "%H%M%S"
 STAMPED_S = 600  # of an import, at most
@@ -40,31 +41,27 @@ STAMPED_S = 600  # of an import, at most
 
 def _parts_of(value: Any, own: set[str]) -> list[Any]:
     """Returns what an object refers to, without running its code or entering a library."""
-    if is_a(value, ModuleType):
+    if is_a(value, (ModuleType, pathlib.PurePath)):
         return []
     if type(value) is FunctionType:
         return [value.__defaults__, value.__kwdefaults__, value.__closure__] if value.__module__ in own else []
     if is_a(value, type):
         return list(vars(value).values()) if class_name(value)[0] in own else []
-    return gc.get_referents(value)[:OBJECTS_MAX]
+    return gc.get_referents(value)[:PARTS_MAX]
 
 
 def names_in(imported: list[ModuleType]) -> set[str]:
     """Returns the components of the strings and paths in these modules, the environment and logs' handlers."""
     own = {vars(module).get("__name__", "") for module in imported}
-    level = [value for module in imported for name, value in vars(module).items() if not name.startswith("__")]
-    level += os.environ.values()
-    level += [handler.baseFilename for _, logger in modules.loggers() for handler in logger.handlers
+    roots = [value for module in imported for name, value in vars(module).items() if not name.startswith("__")]
+    roots += os.environ.values()
+    roots += [handler.baseFilename for _, logger in modules.loggers() for handler in logger.handlers
               if isinstance(handler, logging.FileHandler)]
     names: set[str] = set()
-    for _ in range(DEPTH_MAX):
-        below: list[Any] = []
-        for value in level:
-            if is_a(value, pathlib.PurePath) or type(value) is str and len(value) < PATH_MAX:
-                names.update(str(value).split(os.sep))
-            elif len(below) < OBJECTS_MAX:
-                below += _parts_of(value, own)
-        level = below
+    traversal = reach.Traversal(lambda value: _parts_of(value, own), OBJECTS_MAX)
+    for value in traversal.visit(*roots, depth=DEPTH_MAX):
+        if is_a(value, pathlib.PurePath) or type(value) is str and len(value) < PATH_MAX:
+            names.update(str(value).split(os.sep))
     return names
 
 

@@ -12,7 +12,7 @@ import gc
 import re
 import sys
 from collections.abc import Callable
-from types import CodeType, FrameType, FunctionType, ModuleType
+from types import CodeType, FrameType
 from typing import Any
 
 from reitos.analysis.names import TEXT_MAX, WORD, instructions
@@ -25,7 +25,6 @@ MACHINERY = re.compile(
 )
 # These look up only the words of an expression that they were given.
 EVALUATORS = re.compile(r"(pandas\.core\.computation|numexpr|patsy|formulaic|dataclasses)(\.|$)")
-SEARCHED_OBJECTS_MAX = 10_000
 
 get_globals = vars(FrameType)["f_globals"].__get__
 get_locals = vars(FrameType)["f_locals"].__get__
@@ -49,19 +48,6 @@ def find_constant_key(code: CodeType, offset: int) -> str | None:
         case [("LOAD_CONST", str(key)), ("LOAD_FAST", _), ("LOAD_ATTR", _), ("CONTAINS_OP", _)]:
             return key
     return None
-
-
-def refers_to(value: object, namespace: dict[str, Any]) -> bool:
-    """Whether `value` holds the namespace as data. Only the nearest objects are searched."""
-    found, seen = [value], {id(value)}
-    for item in found:
-        if item is namespace:
-            return True
-        if len(found) < SEARCHED_OBJECTS_MAX and not issubclass(type(item), (FunctionType, ModuleType, type)):
-            new = {id(inner): inner for inner in gc.get_referents(item) if id(inner) not in seen}
-            seen.update(new)
-            found += new.values()
-    return False
 
 
 class NamespaceWatch:

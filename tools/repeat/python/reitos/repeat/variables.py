@@ -6,12 +6,13 @@ the namespace (namespace_watch.py). Loaded variables stay in the namespace, as i
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 import threading
 from collections.abc import Set
 from dataclasses import dataclass, field
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from reitos import _state
@@ -24,12 +25,13 @@ from reitos.repeat import images
 from reitos.repeat.clock_queries import SQL_MARKERS
 from reitos.repeat.images import RestoreError, Snapshot, Values
 from reitos.repeat.imports import ImportAudit
-from reitos.repeat.namespace_watch import NamespaceWatch, refers_to
+from reitos.repeat.namespace_watch import NamespaceWatch
 from reitos.repeat.notebook_state import CLUSTER, Group
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import PLOT_OBJECTS
 from reitos.repeat.widget_updates import is_widget, register_restored_widgets
 from reitos.state.common.names import user_names
+from reitos.state.common.reach import Traversal
 from reitos.state.objects import round_trip
 from reitos.state.process import library_state, modules
 
@@ -40,6 +42,17 @@ DISPLAY = "a widget or display"
 # Code with these words can find a local module by a name that is not in the code.
 LOADS_BY_NAME = {"pickle", "joblib", "dill", "read_pickle", "import_module", "__import__", "instantiate"}
 USES_GRAPH = {"backward", "autograd", "grad_fn"}
+SEARCHED_OBJECTS_MAX = 10_000
+
+
+def _parts_of(value: object) -> list[object]:
+    """Unlike reach.data_in(), it enters the shell, through which code can read the namespace."""
+    return [] if issubclass(type(value), (FunctionType, ModuleType, type)) else gc.get_referents(value)
+
+
+def _refers_to(value: object, namespace: dict[str, Any]) -> bool:
+    """Whether `value` holds the namespace as data. Only the nearest objects are searched."""
+    return any(item is namespace for item in Traversal(_parts_of, SEARCHED_OBJECTS_MAX).visit(value))
 
 
 def is_cluster(value: object) -> bool:
@@ -477,7 +490,7 @@ class Variables:
             "opaque": "",
             "logs": snapshot.logs,
             "has_graph": snapshot.has_graph,
-            "has_namespace": self.reach.facts.reads_all and refers_to(members, self._namespace),
+            "has_namespace": self.reach.facts.reads_all and _refers_to(members, self._namespace),
         }
 
     def adopt(self, snapshots: list[Snapshot]) -> None:

@@ -47,7 +47,10 @@ def _seed(generator: Any, seed: int) -> None:
 
 
 def find_reachable(root: Any) -> list[Any]:
-    """What `root` holds, nearest first. Code is not followed, because it leads to the whole process."""
+    """What `root` holds, nearest first. Code is not followed, because it leads to the whole process.
+
+    It cannot use state/common/reach.py: importing reitos.state installs hooks, and this may be Dask's process.
+    """
     found, seen = [root], {id(root)}
     for value in found:
         is_code = issubclass(type(value), type | types.ModuleType | types.FunctionType)
