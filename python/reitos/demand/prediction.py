@@ -14,6 +14,7 @@ from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, instructions
 from reitos.autosave.frames.call_stack import is_library
 from reitos.demand.remote_gpu import DRIVER
 from reitos.state.common import reach
+from reitos.state.common.user_code import is_users_file
 from reitos.state.pytorch import displaced
 
 CUDA_DEVICE = re.compile(r"cuda(:\d+)?")
@@ -99,7 +100,6 @@ class Signs:
         inner = vars(function).get("__wrapped__")
         if type(inner) is types.FunctionType:
             function = inner
-        package = str(function.__module__).partition(".")[0]
-        if not is_library(function.__code__) and package not in (*sys.stdlib_module_names, "reitos"):
+        if not is_library(function.__code__) and is_users_file(function.__code__.co_filename):
             self._values += function.__defaults__ or ()
             self._read(function.__code__, function.__globals__)

@@ -17,6 +17,7 @@ from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.resources import gate
 from reitos.state.common.notices import Notices
+from reitos.state.common.user_code import is_users_frame
 from reitos.wording.messages import message
 
 DRIVER = "libcuda.so"
@@ -43,7 +44,7 @@ def _is_probing() -> bool:
     frame = sys._getframe(2)
     while frame.f_back is not None and frame.f_globals.get("__name__") == "ctypes":
         frame = frame.f_back
-    return "-packages/" in frame.f_code.co_filename
+    return not is_users_frame(frame)
 
 
 class DeviceProperties:

@@ -10,6 +10,7 @@ import re
 
 from reitos.autosave.files import module_files
 from reitos.autosave.saving.running_cell import RunningCell
+from reitos.state.common.user_code import is_users_file
 
 # Programs import these in order to read files.
 PACKAGES = {"cv2", "lmdb", "netCDF4", "tables", "rasterio", "osgeo", "decord", "av", "torchcodec", "soundfile",
@@ -28,7 +29,7 @@ def find(cell: RunningCell) -> str | None:
     for package, path in module_files.imported():
         if package in PACKAGES:
             return package
-        if not module_files.is_users_code(path):
+        if not is_users_file(path):
             continue
         if path.endswith(".so"):
             return package

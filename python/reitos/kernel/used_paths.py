@@ -19,6 +19,7 @@ from reitos.autosave.files.inputs import recorder
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.state.common import ignored_paths
 from reitos.state.common.disk_walk import DiskWalk
+from reitos.state.common.user_code import is_users_file
 from reitos.state.process import packages
 
 PATHS_PER_KIND = 500
@@ -106,7 +107,7 @@ def find(cell: RunningCell, earlier: Iterable[str]) -> list[str]:
     kinds: list[Iterable[str]] = [
         filter(ignored_paths.is_followed, reversed(cell.files.recent_paths())),
         _held_files(),
-        (path for _, path in module_files.imported() if module_files.is_users_code(path)),
+        (path for _, path in module_files.imported() if is_users_file(path)),
         recorder.current.read_paths(),
         named,
         _sample_entries(named),

@@ -231,10 +231,11 @@ def test_packages_that_are_worked_on(tmp_path):
 import importlib, site; site.addsitedir({str(site)!r})
 import reitos.state as rs
 from reitos.state.process import modules
+from reitos.state.common.user_code import is_beside
 import mine.m1, huge, library
 for i in range(200): importlib.import_module(f"huge.m{{i}}")
 mine.table["a"] = 1
-print([modules.beside(n) for n in ("mine", "mine.m1", "huge", "library", "json")], dict(modules.variables()))
+print([is_beside(n) for n in ("mine", "mine.m1", "huge", "library", "json")], dict(modules.variables()))
 """).stdout
     assert found == "[True, True, False, False, False] {'mine.table': {'a': 1}}\n", found
 

@@ -78,7 +78,7 @@ FAR = """
 import os
 from reitos.state.saving.changes import Changes
 from reitos.state.daemon.channel import memory_file
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import own_modules
 from matplotlib.figure import Figure
 import matplotlib.pyplot as plt, statistics
 own_modules.add("helpers")

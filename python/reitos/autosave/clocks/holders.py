@@ -25,7 +25,8 @@ from reitos.analysis.names import codes
 from reitos.autosave.clocks.flow import USER
 from reitos.autosave.clocks.moments import may_be_reading
 from reitos.autosave.clocks.scopes import Namespace, scope_of
-from reitos.state.common.reflection import DICT, MRO, class_name, is_a, lookup, own_modules, python_class
+from reitos.state.common.reflection import DICT, MRO, class_name, is_a, lookup, python_class
+from reitos.state.common.user_code import is_users_module
 from reitos.state.frames import definitions, frame_reader, reentry
 from reitos.state.frames.frame_reader import SavedFunction
 
@@ -60,17 +61,9 @@ class Holder:
 
 
 def package_of(module: object) -> str:
-    """Returns the top-level package for a module's name, or USER if the module is the user's own."""
-    name = str(module)
-    if name == "__main__" or name in own_modules:
-        return USER
-    package = name.partition(".")[0]
-    file = getattr(sys.modules.get(name), "__dict__", {}).get("__file__")
-    if package in sys.stdlib_module_names or package in OUTSIDE:
-        return package
-    if not file or "-packages/" in file:  # site-packages or dist-packages
-        return package
-    return USER
+    """Returns the top-level package for a module's name, or USER if the module is the user's code."""
+    package = str(module).partition(".")[0]
+    return USER if package not in OUTSIDE and is_users_module(module) else package
 
 
 def fields_of(value: Any) -> dict[Any, Any]:

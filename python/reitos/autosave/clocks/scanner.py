@@ -22,7 +22,8 @@ from reitos.autosave.clocks.flow import USER, Kind, Limit, Node
 from reitos.autosave.clocks.limits import is_zero, last_name, may_limit_work
 from reitos.autosave.clocks.links import ANY_KEY, CLASS, ENTRY, HOLDER, Call, Function, Links
 from reitos.autosave.clocks.scopes import FUNCTIONS, AnyFunction, Namespace, Scope, assigned_in, function_scope
-from reitos.state.common.reflection import MAIN_MODULES, class_name
+from reitos.state.common.reflection import class_name
+from reitos.state.common.user_code import MAIN_MODULES
 
 # What these return is as much a reading or a duration as what they get.
 CONVERSIONS = {"float", "int", "round", "abs", "min", "max", "ceil", "floor", "timedelta", "Timedelta"}

@@ -24,7 +24,8 @@ from reitos.autosave.clocks.scanner import Scanner
 from reitos.autosave.clocks.scopes import Namespace, Scope, assigned_in
 from reitos.state.common import names
 from reitos.state.common.host import Host
-from reitos.state.common.reflection import MRO, class_name, is_a, own_modules
+from reitos.state.common.reflection import MRO, class_name, is_a
+from reitos.state.common.user_code import own_modules
 from reitos.state.frames.liveness import live_variables
 
 MENTIONS_CLOCK = re.compile(r"\btime\.(time|monotonic|perf_counter|process_time|thread_time)|\.(utc)?now\b"

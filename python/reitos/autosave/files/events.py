@@ -21,9 +21,8 @@ from typing import Any, NamedTuple
 from reitos import _state
 from reitos.autosave.files import named_files
 from reitos.state.common import audit_events
+from reitos.state.common.user_code import Owner, is_users_frame, owner_of_file
 
-INSTALLED = re.compile(r"/(site|dist)-packages/")
-LIBRARY_CODE = re.compile(f"^{re.escape(os.path.dirname(os.__file__))}/|{INSTALLED.pattern}")
 EXITS = {"kill", "_exit", "abort", "raise_signal"}
 EXIT_CALL = re.compile(rf"\b({'|'.join(EXITS)})\(")
 LINES_TO_EXIT = 4
@@ -179,7 +178,7 @@ def is_private_to_library(event: str, args: tuple[Any, ...], caller: types.Frame
     had no say in it."""
     if event not in ("open", "os.remove", "sqlite3.connect"):
         return False
-    if caller is None or not INSTALLED.search(caller.f_code.co_filename):
+    if caller is None or owner_of_file(caller.f_code.co_filename) is not Owner.LIBRARY:
         return False
     is_lock = event == "open" and not args[2] & os.O_ACCMODE
     return is_lock or type(args[0]) is str and args[0] in caller.f_code.co_consts
@@ -190,7 +189,7 @@ def precedes_exit(caller: types.FrameType | None) -> bool:
 
     The file then guards the crash, which would happen again if the change were undone.
     """
-    while caller is not None and LIBRARY_CODE.search(caller.f_code.co_filename):  # pathlib, IPython's open()
+    while caller is not None and not is_users_frame(caller):  # pathlib, IPython's open()
         caller = caller.f_back
     if caller is None or EXITS.isdisjoint(caller.f_code.co_names):
         return False

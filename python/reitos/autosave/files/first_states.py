@@ -19,6 +19,7 @@ from reitos.autosave.files.events import Change
 from reitos.autosave.files.records import Changes
 from reitos.state.common import locked_files
 from reitos.state.common.ignored_paths import is_followed
+from reitos.state.common.user_code import is_users_frame
 from reitos.state.process.moved_folder import after_arrival
 
 CREATED = "created"
@@ -39,9 +40,7 @@ def is_downloading(frame: types.FrameType | None) -> bool:
     while frame is not None:
         if DOWNLOADS.match(frame.f_code.co_name) and "train" not in frame.f_code.co_name:
             return True
-        is_ours = str(frame.f_globals.get("__name__")).startswith("reitos.")
-        file = frame.f_code.co_filename
-        if not is_ours and not file.startswith("<frozen") and not events.LIBRARY_CODE.search(file):
+        if is_users_frame(frame):
             return False
         frame = frame.f_back
     return False

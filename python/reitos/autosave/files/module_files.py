@@ -2,18 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import pathlib
 import sys
 from collections.abc import Iterator
-
-# The folders of the standard library and of this package.
-NOT_USERS_CODE = os.path.dirname(os.__file__) + os.sep, str(pathlib.PurePath(__file__).parents[2]) + os.sep
-
-
-def is_users_code(path: str) -> bool:
-    """Returns whether a module's file belongs to neither Python, REITOS nor an installed package."""
-    return "-packages/" not in path and not path.startswith(NOT_USERS_CODE)
 
 
 def imported() -> Iterator[tuple[str, str]]:

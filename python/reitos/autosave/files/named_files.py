@@ -30,6 +30,7 @@ from typing import Any
 from reitos.analysis import parsing
 from reitos.state.common import reach
 from reitos.state.common.reflection import class_name, is_a, python_class
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.objects.attributes import instance_dict
 
 VISITS_MAX = 500  # objects, nearest first
@@ -115,16 +116,16 @@ def _children(v: Any) -> Iterable[object]:
     if type(v) is types.CodeType:
         return v.co_consts
     if type(v) is types.FunctionType:
-        return (v.__code__, v.__defaults__) if v.__module__ == "__main__" else ()
+        return (v.__code__, v.__defaults__) if v.__module__ in MAIN_MODULES else ()
     if is_a(v, dict):
         return itertools.islice(dict.values(v), ITEMS_MAX)
     if type(v) is list or type(v) is tuple:
         return v[:ITEMS_MAX]
     if is_a(v, type):
-        return vars(v).values() if class_name(v)[0] == "__main__" else ()
+        return vars(v).values() if class_name(v)[0] in MAIN_MODULES else ()
     if type(v) is types.SimpleNamespace:
         return [vars(v)]
-    if python_class(type(v)) and class_name(type(v))[0] in ("__main__", "argparse"):
+    if python_class(type(v)) and class_name(type(v))[0] in (*MAIN_MODULES, "argparse"):
         return [instance_dict(v), type(v)]
     return ()
 

@@ -16,8 +16,8 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
-from reitos.autosave.files.events import LIBRARY_CODE
 from reitos.state.common import reach
+from reitos.state.common.user_code import is_users_file
 
 INSPECTS_FILES = re.compile(
     r"\b(l?exists|is_?(file|dir|link|symlink)|l?stat|get(size|[mc]time)|access|samefile)\b"
@@ -29,11 +29,7 @@ INSPECTS_FILES = re.compile(
     r"|(\b(if|while|return|and|or|not)\b|=).*\b(system|call|run)\(|= *!|%run\b|\b(exec|runpy)\b")
 SOURCES_MAX = 1000
 DEPTH, PARTS_MAX, VALUES_MAX = 3, 200, 60_000  # of the search in variables: references, per value, in all
-GENERATED = "<frozen ", "<string>"  # the standard library, and the methods of a dataclass
-
-
-def _is_users(file: object) -> bool:
-    return isinstance(file, str) and not file.startswith(GENERATED) and not LIBRARY_CODE.search(file)
+GENERATED = "<string>"  # the file of a dataclass's methods, which have no source
 
 
 def _parts(value: object) -> list[Any]:
@@ -50,9 +46,12 @@ def _parts(value: object) -> list[Any]:
 def _definitions(values: list[Any]) -> Iterator[types.FunctionType | types.ModuleType]:
     """The user's functions and modules among the values, their classes, attributes and items."""
     for value in reach.Traversal(_parts, VALUES_MAX).visit(*values, depth=DEPTH):
-        if type(value) is types.FunctionType and _is_users(value.__code__.co_filename):
-            yield value
-        elif type(value) is types.ModuleType and _is_users(vars(value).get("__file__")):
+        file = None
+        if type(value) is types.FunctionType:
+            file = value.__code__.co_filename
+        elif type(value) is types.ModuleType:
+            file = vars(value).get("__file__")
+        if isinstance(file, str) and file != GENERATED and is_users_file(file):
             yield value
 
 

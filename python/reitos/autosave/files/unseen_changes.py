@@ -19,6 +19,7 @@ from reitos.autosave.files.reach import Reach, searchable
 from reitos.autosave.files.records import ARGUMENT, CONTENTS, IGNORED, UNSEEN_WRITER, Changes
 from reitos.state.common.disk_walk import DiskWalk
 from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS, is_incidental
+from reitos.state.common.user_code import is_users_file
 
 SCANNED_MAX, LISTED_MAX, PER_FOLDER_MAX = 50_000, 5000, 2000
 THOROUGH_MAX = 1_000_000  # entries, in all and per folder
@@ -86,7 +87,7 @@ def _program_files() -> set[str]:
     paths = [path for _, path in module_files.imported()]
     paths.append(str(getattr(sys.modules.get("__main__"), "__file__", "")))
     return {os.path.realpath(path) for path in paths
-            if path.endswith(".py") and module_files.is_users_code(path)}
+            if path.endswith(".py") and is_users_file(path)}
 
 
 class Search:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import functools
 import inspect
 import linecache
-import os
 import sys
 import traceback
 import types
@@ -20,13 +18,12 @@ from reitos.autosave.frames import lightning_display
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
 from reitos.state.common import generated_code
 from reitos.state.common.host import Host
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import Owner, is_checkout, owner_of_file
 from reitos.state.frames import comprehensions, frame_reader
 from reitos.state.frames.code_map import CodeMap, running_spans
 from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import entry_of
 from reitos.state.frames.syntax import NEXT_ITEM, Point, walk_scope
-from reitos.state.process import modules
 from reitos.wording import losses
 from reitos.wording.messages import message
 
@@ -44,7 +41,6 @@ RANKS_PARENT = "reitos.script.children.parent", "call"
 SYSTEM_CALL = "reitos.script.front_ends.calls", "_system"
 SHELL_CALLS = ("ipykernel.zmqshell", "system_piped"), ("reitos.kernel.hosted_commands", "system")
 IGNITE_ENGINE = "ignite.engine.engine"  # has an option that replaces its generators by plain loops
-STANDARD_FOLDER = os.path.dirname(traceback.__file__)  # sysconfig would import a module on the timer's thread
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
 LAUNCHER_MODULES = "torch.multiprocessing.spawn", "torch.distributed.launcher.api"  # notebook_launcher's too
 # The obstacles which only say that the code was not between two iterations of a loop.
@@ -89,21 +85,15 @@ class Level:
 
 
 def is_library(code: types.CodeType) -> bool:
+    """Returns whether code is an installed library's. Generated code and copies count as their origin."""
     entry = entry_of(code) if code.co_filename.startswith("<") else None
     if entry is not None and entry.copy is not None:
         code = entry.copy.definition.code
     if origin := generated_code.origin_of(code):
         return origin.is_from_library
-    return "-packages/" in code.co_filename or code.co_filename.endswith(
+    # These files of ours stand for a library: SEARCH_LOOP, ADAPTED_LOOP and AROUND_RANKS.
+    return owner_of_file(code.co_filename) is Owner.LIBRARY or code.co_filename.endswith(
         ("/reitos/__init__.py", "/state/adapters/joblib.py", "/state/pytorch/launcher_calls.py"))
-
-
-@functools.lru_cache(4096)
-def is_checkout(module: str) -> bool:
-    """Returns whether a module is neither installed nor the user's own, as a toolkit on PYTHONPATH is."""
-    if module in own_modules or module.partition(".")[0] in sys.stdlib_module_names:
-        return False
-    return modules.source_folder(module) is not None and not modules.beside(module)
 
 
 def is_toolkit(frame: types.FrameType) -> bool:
@@ -151,7 +141,7 @@ def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
     package = module.partition(".")[0]
     is_standard = (package in sys.stdlib_module_names and package not in DECORATOR_MODULES
-                   and code.co_filename.startswith(("<frozen", STANDARD_FOLDER)))
+                   and owner_of_file(code.co_filename) is Owner.PYTHON)
     if (module, code.co_name) in (ADAPTED_LOOP, SEARCH_LOOP) or module == AROUND_RANKS:
         return
     if module.startswith("reitos.autosave."):

@@ -6,7 +6,7 @@ import sys
 import types
 from typing import Any, TypedDict
 
-from reitos.autosave.files.events import INSTALLED
+from reitos.state.common.user_code import Owner, owner_of_module
 from reitos.state.frames import frame_reader
 
 
@@ -29,8 +29,7 @@ def _running_captures() -> list[Any]:
 def _is_proxy_of_library(stream: object) -> bool:
     """Such as that of a live display, which forwards the output and belongs to this process."""
     module = type(stream).__module__
-    file = getattr(sys.modules.get(module), "__file__", None) or ""
-    return module != "ipykernel.iostream" and bool(INSTALLED.search(file))
+    return module != "ipykernel.iostream" and owner_of_module(module) is Owner.LIBRARY
 
 
 def capture() -> Redirection:

@@ -20,10 +20,10 @@ from typing import Any
 
 from reitos.patches.patching import Patch
 from reitos.state.common.record import text_of
+from reitos.state.common.user_code import is_users_frame
 from reitos.state.daemon.channel import memory_file
 
 LINE_WIDTH = 60
-CYTHON = ".pyx", ".pxi"  # their frames have relative paths
 DENIED = re.compile(r"Permission ?denied|not permitted|Read-?only|os error|unreachable|offline|connect(?!ed)"
                     r"|resolve host|CUDA (error|GPU|driver|out of)|NVIDIA", re.IGNORECASE)
 LOCAL_HOSTS = None, "", "localhost", "127.0.0.1", os.uname().nodename
@@ -31,18 +31,10 @@ LOCAL_HOSTS = None, "", "localhost", "127.0.0.1", os.uname().nodename
 WATCH = Patch("An audit hook", "Only while a set-up runs again: notes the connections that it is denied.")
 
 
-def is_users(frame: types.FrameType) -> bool:
-    """Returns whether a frame runs the user's code."""
-    path = frame.f_code.co_filename
-    if "/lib/python" in path or "-packages/" in path or path.startswith("<frozen") or path.endswith(CYTHON):
-        return False
-    return not str(frame.f_globals.get("__name__")).startswith("reitos.")
-
-
 def place_in(stack: Iterable[tuple[types.FrameType, int]]) -> str:
     """Returns the first of the user's lines in a stack."""
     for frame, number in stack:
-        if not is_users(frame):
+        if not is_users_frame(frame):
             continue
         if line := traceback.FrameSummary(frame.f_code.co_filename, number, "").line:
             return f"line {number} (`{line[:LINE_WIDTH]}`)"
@@ -53,7 +45,7 @@ def find_place() -> str | None:
     """Returns the user's line that is running, or None within a library's import or a library's own thread."""
     stack = list(traceback.walk_stack(sys._getframe()))
     for frame, _ in stack:
-        if is_users(frame):
+        if is_users_frame(frame):
             return place_in(stack)
         if frame.f_code.co_name == "<module>":
             break
@@ -95,7 +87,7 @@ class Denials:
         if event == "call":
             has_handlers = getattr(frame.f_code, "co_exceptiontable", True)  # Python 3.10 has no table
             may_be_caught = has_handlers or frame.f_code.co_name == "<module>"  # a cell may be allowed to fail
-            if not may_be_caught or not is_users(frame):
+            if not may_be_caught or not is_users_frame(frame):
                 return None
             frame.f_trace_lines = False
         elif event == "exception":

@@ -15,8 +15,8 @@ from typing import Any, Protocol
 from reitos.autosave import NotResumable
 from reitos.autosave.walk.graph import ATOMS, Call, Gap, Instance, Make, Node, is_made
 from reitos.state.common.reflection import ABSENT, DICT, cell_content, class_name, is_a
+from reitos.state.common.user_code import is_own_module
 from reitos.state.objects import attributes, gaps
-from reitos.state.objects.reachable import is_users
 
 HANDLE_NAME = re.compile(r"(^|_)(pid|ppid|tid|fd|fileno|handle|port|ptr|pointer|ident)$", re.I)
 ADDRESSES = range(1 << 46, 1 << 48, 8)  # where Linux maps a program's heap and libraries
@@ -58,7 +58,7 @@ class Key:
 
 def is_library_class(kind: type) -> bool:
     module = class_name(kind)[0]
-    return not is_users(module) and module not in ("types", "argparse", "builtins", "collections")
+    return not is_own_module(module) and module not in ("types", "argparse", "builtins", "collections")
 
 
 def is_address(value: object) -> bool:
@@ -284,7 +284,7 @@ class Function(Pair):
 
     def __init__(self, saved: Make, live: types.FunctionType) -> None:
         super().__init__(saved, live)
-        self.is_library = not is_users(str(live.__globals__.get("__name__")))
+        self.is_library = not is_own_module(live.__globals__.get("__name__"))
         _, _, _, self._defaults, self._keywords, _, held, *_ = saved.state
         self._fields: dict[str, Any] = held or {}
 

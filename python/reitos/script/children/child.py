@@ -273,7 +273,7 @@ def become_spawned_run(at_start: set[str], place: Place, path: str, module: str,
                        is_seeded: bool) -> None:
     global _spawned_run
     preload.import_for_start()
-    from reitos.state.common.reflection import own_modules
+    from reitos.state.common.user_code import own_modules
     if is_seeded:
         del os.environ[SEED]
     code = RankCode(path, module, arguments, is_forked=False)

@@ -17,7 +17,7 @@ from typing import Any
 from reitos.autosave import service
 from reitos.autosave.files import events
 from reitos.state.common import ignored_paths
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import is_own
 from reitos.wording.messages import message
 
 VALUE_CLASSES = {"multiprocessing.heap": "BufferWrapper"}  # the memory of each Value and Array
@@ -105,10 +105,6 @@ class SharedTensors:
         return list(map(_checksum, self.memory)) != self.checksums
 
 
-def _is_users(value: Any) -> bool:
-    return value.__module__ == "__main__" or value.__module__ in own_modules
-
-
 def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
     yield code
     for constant in code.co_consts:
@@ -130,17 +126,17 @@ def _parts(value: Any) -> list[object]:
         return list(value)
     if kind is dict:
         return [value[key] for key in sorted(key for key in value if type(key) is str)]
-    if kind is types.FunctionType and _is_users(value):
+    if kind is types.FunctionType and is_own(value):
         return list(_parts_of_function(value))
     if kind is types.FunctionType:
         return [vars(value).get("__wrapped__")]
     if kind is types.MethodType:
         return [value.__func__]
-    if issubclass(kind, type) and _is_users(value):
+    if issubclass(kind, type) and is_own(value):
         members = sorted(vars(value).items())
         return [value.__bases__, [member for name, member in members
                                   if type(member) is types.FunctionType or not name.startswith("_")]]
-    if kind in (argparse.Namespace, types.SimpleNamespace) or _is_users(kind):
+    if kind in (argparse.Namespace, types.SimpleNamespace) or is_own(kind):
         attributes = getattr(value, "__dict__", {})
         return [kind, {name: each for name, each in attributes.items() if not name.startswith("_")}]
     return []

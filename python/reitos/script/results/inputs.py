@@ -24,6 +24,7 @@ from reitos.script.steps.step_files import shown
 from reitos.state.common import fingerprints, ignored_paths
 from reitos.state.common.audit_events import Use
 from reitos.state.common.fingerprints import UNKNOWN, Fingerprint, Match
+from reitos.state.common.user_code import PYTHON_FOLDER, REITOS_FOLDER, is_users_file
 from reitos.state.process import secret_values
 from reitos.wording.messages import message
 
@@ -98,7 +99,7 @@ class InputWatch:
     def update(self) -> dict[str, Any]:
         """Adds what the run has imported and read. Returns all inputs."""
         modules = {os.path.join(self._folder, path) for package, path in module_files.imported()
-                   if package != "__mp_main__" and module_files.is_users_code(path)}
+                   if package != "__mp_main__" and is_users_file(path)}
         for path in sorted({*self._opened, *map(os.path.normpath, modules)} - self.found.read):
             self._add_read(path)
         return self.found.encode()
@@ -113,7 +114,7 @@ class InputWatch:
         self.found.add_files(earlier)
 
     def _add_read(self, path: str) -> None:
-        if path.startswith(module_files.NOT_USERS_CODE) or not self._add_file(path):
+        if path.startswith((PYTHON_FOLDER, REITOS_FOLDER)) or not self._add_file(path):
             return
         self.found.read.add(path)
         if mentions.is_source(path):

@@ -26,8 +26,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from reitos import _state
-from reitos.autosave.files.events import LIBRARY_CODE
 from reitos.state.common.reflection import lookup
+from reitos.state.common.user_code import is_users_module
 
 ITEMS_MAX = 10_000
 COLLECTIONS = list, tuple, dict, set, frozenset
@@ -46,13 +46,6 @@ def _namespaces() -> Iterator[tuple[str, Namespace]]:
     for name, module in sys.modules.copy().items():
         if issubclass(type(module), types.ModuleType):
             yield name, object.__getattribute__(module, "__dict__")
-
-
-def _is_own_module(name: str, namespace: Namespace) -> bool:
-    path = namespace.get("__file__")
-    if type(path) is not str or name.partition(".")[0] == "reitos":
-        return False
-    return not LIBRARY_CODE.search(path)
 
 
 def _used_by_threads() -> Iterator[object]:
@@ -147,7 +140,7 @@ def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace], in_us
 def _find_objects(main: Namespace, descriptors: set[int], streams: list[object]) -> tuple[list[object], bool]:
     """Returns the objects to finalize, in their order, and whether a thread still uses the script's variables."""
     namespaces = dict(_namespaces(), __main__=main)
-    own = {name: each for name, each in namespaces.items() if each is main or _is_own_module(name, each)}
+    own = {name: each for name, each in namespaces.items() if each is main or is_users_module(name)}
     search = Search(own)
     search.exclude(id(each) for name, each in namespaces.items() if name not in own)
     in_use = [sys.__stdin__, sys.__stdout__, sys.__stderr__, *streams, *_used_by_threads()]

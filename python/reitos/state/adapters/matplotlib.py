@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from reitos.state.common.plain_data import loaded, plain
 from reitos.state.common.reflection import cell_content, class_name
 from reitos.state.common.saved_as import AS_REDUCE, How
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.process import traits
 
@@ -53,7 +54,7 @@ def is_ours(save: Handlers, f: Any) -> bool:
                 return True
             f = f.func if isinstance(f, functools.partial) else f.__func__
         of = f.__self__ if isinstance(f, types.BuiltinMethodType) else None
-        if class_name(type(f))[0] == "__main__" or not isinstance(of, (types.ModuleType, type(None))):
+        if class_name(type(f))[0] in MAIN_MODULES or not isinstance(of, (types.ModuleType, type(None))):
             return True  # an object that can be called; `found.append`
         if isinstance(f, types.FunctionType) and id(f) not in seen:
             if f.__globals__ is save.live:

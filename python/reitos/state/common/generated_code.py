@@ -22,6 +22,7 @@ from dataclasses import dataclass
 
 from reitos.analysis.names import codes
 from reitos.patches.patching import Patch
+from reitos.state.common.user_code import Owner, owner_of_file
 
 COMPILATIONS = Patch("The audit events for compile(), exec() and assignments to __code__",
                      "Keeps the source of functions that exec() and eval() make.")
@@ -157,7 +158,8 @@ def _on_execution(code: types.CodeType, caller: types.FrameType) -> None:
     if named is None or id(named) in _entries:
         return
     if source := next(recent_sources(named), None):
-        keep(functions, source, _is_importing(caller), "-packages/" in caller.f_code.co_filename)
+        is_from_library = owner_of_file(caller.f_code.co_filename) is Owner.LIBRARY
+        keep(functions, source, _is_importing(caller), is_from_library)
 
 
 def _on_assignment(function: types.FunctionType, caller: types.FrameType) -> None:

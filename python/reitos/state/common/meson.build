@@ -45,6 +45,7 @@ state_files = files(
   'stored_names.py',
   'timeline.py',
   'timers.py',
+  'user_code.py',
   'visibility.py',
   'waiting.py',
 )

@@ -19,7 +19,8 @@ import types
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
-from reitos.state.common.reflection import MRO, class_name, own_modules, python_class
+from reitos.state.common.reflection import MRO, class_name, python_class
+from reitos.state.common.user_code import is_own
 
 Reader = Callable[[Any], Iterable[Any]]
 
@@ -38,7 +39,7 @@ def _of_function(f: Any) -> list[Any]:
 
 
 def _of_class(cls: Any) -> list[Any]:
-    return gc.get_referents(cls) if class_name(cls)[0] in ("__main__", *own_modules) else []
+    return gc.get_referents(cls) if is_own(cls) else []
 
 
 def _of_array(array: Any) -> list[Any]:

@@ -11,6 +11,7 @@ from typing import Any
 
 from reitos.state.common.former_value import FORGOTTEN, recall
 from reitos.state.common.generated_code import is_made_after_import
+from reitos.state.common.user_code import MAIN_MODULES, is_own_module
 
 HEAP, IMMUTABLE = 1 << 9, 1 << 8  # type flags
 POINTER = tuple.__itemsize__
@@ -18,8 +19,6 @@ MRO: Callable[[type], tuple[type, ...]] = type.__dict__["__mro__"].__get__
 DICT: Callable[[type], Mapping[str, Any]] = type.__dict__["__dict__"].__get__
 ABSENT = object()
 
-MAIN_MODULES = "__main__", "__mp_main__"  # the second is a script's name in the ranks that it spawns
-own_modules: set[str] = set()  # the user's, whose objects are saved like the notebook's (modules.py)
 # (module, class or object in it or "", attribute) that was replaced -> its value after the import, or ABSENT.
 # Data is wrapped in a FormerValue.
 originals: dict[tuple[str, str, str], Any] = {}
@@ -119,7 +118,7 @@ def instances(tp: type) -> dict[int, tuple[str, str]]:
     """{id: (module, name)} of those that are variables of the class's module, or of an enclosing package."""
     found: dict[int, tuple[str, str]] = {}
     module = class_name(tp)[0]
-    while type(module) is str and module not in own_modules and module not in ("", "__main__", "builtins"):
+    while type(module) is str and not is_own_module(module) and module not in ("", "builtins"):
         content = vars(sys.modules.get(module) or ahead().get(module, types))
         size, names = _instance_names.get((tp, module), (0, []))
         if size != len(content):
@@ -135,7 +134,7 @@ def instances(tp: type) -> dict[int, tuple[str, str]]:
 def attribute(module: str, name: str) -> Any:
     """Of an object in a library's module, like mock.sentinel.DEFAULT."""
     v: Any = sys.modules.get(module)
-    if module == "__main__" or "." not in name or getattr(v, "__spec__", None) is None:
+    if module in MAIN_MODULES or "." not in name or getattr(v, "__spec__", None) is None:
         return None
     with contextlib.suppress(AttributeError):
         return functools.reduce(getattr, name.split("."), v)

@@ -20,12 +20,12 @@ from typing import Any
 from reitos import _state
 from reitos.state.common import departure
 from reitos.state.common.reflection import is_a
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.idling.activity import ProcessActivity
 from reitos.state.objects import workers
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.parts import waits_for_work
-from reitos.state.objects.reachable import is_users
 
 BUSY_WAIT_S = 8
 POLL_S = 0.05
@@ -97,7 +97,7 @@ def _is_idle(frames: list[types.FrameType]) -> bool:
 def _is_librarys(frames: list[types.FrameType]) -> bool:
     """A timer has only frames of the standard library, and may call anything."""
     modules = list(map(_module, frames))
-    if any(map(is_users, modules)):
+    if any(map(is_own_module, modules)):
         return False
     return any(module.partition(".")[0] not in sys.stdlib_module_names for module in modules)
 

@@ -34,9 +34,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from reitos.state.common import departure, descriptor_origins, native_files
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.idling.sockets import Sockets
-from reitos.state.objects.reachable import is_users
 from reitos.state.process import memory_maps
 
 INTERVAL_TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
@@ -177,7 +177,7 @@ class Census:
             return self._examine_locks(fd, path, locks, is_raw=receiver is not None)
         if receiver is not None and fd not in self._with_objects:
             return Unclaimed(f"the raw descriptor {fd} of {path}", f"run `os.close({fd})`",
-                             is_agents or is_users(receiver))
+                             is_agents or is_own_module(receiver))
         is_known = descriptor_origins.was_shown(fd, status) or (receiver is not None and not is_agents)
         if is_known and _is_stored_beside_file(fd):
             return Unclaimed(f"the number {fd} of the open file {path}", "call `fileno()` at each use", False)

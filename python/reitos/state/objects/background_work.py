@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Any
 from reitos import _state
 from reitos.state.common.reflection import is_a
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import by_attributes, findings, parts, round_trip, service_threads
 from reitos.state.objects.findings import Gap
-from reitos.state.objects.reachable import Reachable, is_users
+from reitos.state.objects.reachable import Reachable
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -79,7 +80,7 @@ class Threads:
     def _add(self, thread: threading.Thread, frames: list[types.FrameType]) -> None:
         modules = [str(frame.f_globals.get("__name__")) for frame in frames]
         outermost = [module for module in modules if module != "threading"][-1:]
-        if any(map(is_users, modules)):
+        if any(map(is_own_module, modules)):
             self._users.add(thread.name)
         elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
                  for module in (*outermost, type(thread).__module__)):

@@ -11,7 +11,8 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, own_modules, slots_of
+from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, slots_of
+from reitos.state.common.user_code import own_modules
 from reitos.state.objects import attributes, guarded_reducer, pickling_code, round_trip
 from reitos.state.objects.attributes import Attributes
 from reitos.state.process.caches import CONSTANTS, packages

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos import _state
-from reitos.state.common.reflection import DICT, HEAP, class_name, find, is_a, lookup, own_modules
+from reitos.state.common.reflection import DICT, HEAP, class_name, find, is_a, lookup
+from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.state.objects import parts, pickling_code
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.process import baseline
@@ -28,7 +29,7 @@ def _package_of(cls: type) -> str | None:
     """None for a class of the notebook or the user's modules."""
     module = str(class_name(cls)[0])
     package = module.partition(".")[0]
-    is_library = package in sys.modules and own_modules.isdisjoint((module, package)) and package != "__main__"
+    is_library = package in sys.modules and not is_own_module(module) and not is_own_module(package)
     return package if is_library else None
 
 

@@ -8,9 +8,10 @@ import types
 from typing import TYPE_CHECKING, Any
 
 from reitos.state.common import generated_code
-from reitos.state.common.reflection import cell_content, class_name, find, own_modules, python_class
+from reitos.state.common.reflection import cell_content, class_name, find, python_class
 from reitos.state.common.saved_as import AS_GLOBAL, AS_MODULE, AS_REDUCE, How, make
 from reitos.state.common.stored_names import stored_function, to_stored
+from reitos.state.common.user_code import own_modules
 from reitos.state.frames import definitions
 from reitos.state.objects import class_search, generators, parts
 from reitos.state.objects.parts import Globals, class_content

@@ -11,7 +11,8 @@ import types
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from reitos.state.common.reflection import class_name, own_modules
+from reitos.state.common.reflection import class_name
+from reitos.state.common.user_code import is_own_module
 
 REFUSALS_MAX = 64  # that are recorded for one variable
 
@@ -82,7 +83,7 @@ def _library_name(v: object) -> str | None:
     if type(module) is not str:  # Cython's generators and functions have a descriptor there
         return None
     package = module.partition(".")[0]
-    if package in sys.stdlib_module_names or package in ("__main__", "reitos") or module in own_modules:
+    if package in sys.stdlib_module_names or package == "reitos" or is_own_module(module):
         return None
     return f"{package}'s {name}"
 

@@ -17,7 +17,8 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.state.common.reflection import DICT, MRO, class_name, is_a, own_modules
+from reitos.state.common.reflection import DICT, MRO, class_name, is_a
+from reitos.state.common.user_code import is_own, own_modules
 from reitos.state.process.packages import module_content
 from reitos.state.pytorch.tensors import storage_of
 
@@ -33,14 +34,9 @@ PICKLING_METHODS = {"__getstate__", "__setstate__", "__reduce__", "__reduce_ex__
 Children = Iterator[tuple[str, Any]]
 
 
-def is_users(cls: type) -> bool:
-    module = class_name(cls)[0]
-    return module == "__main__" or module in own_modules
-
-
 def has_own_pickling(cls: type) -> bool:
     """Objects with traits, such as the shell and widgets, are not saved through theirs."""
-    methods = (DICT(base).get(name) for base in MRO(cls) if not is_users(base) for name in PICKLING_METHODS)
+    methods = (DICT(base).get(name) for base in MRO(cls) if not is_own(base) for name in PICKLING_METHODS)
     return any(type(f) is types.FunctionType and f.__module__ != "traitlets.traitlets" for f in methods)
 
 
@@ -72,7 +68,7 @@ def attributes(value: Any) -> dict[str, Any]:
     found: dict[Any, Any] = {}
     for base in MRO(type(value)):
         for name, slot in DICT(base).items():
-            is_slot = type(slot) is types.MemberDescriptorType and is_users(base)
+            is_slot = type(slot) is types.MemberDescriptorType and is_own(base)
             if is_slot or name == "__dict__" and type(slot) is types.GetSetDescriptorType:
                 try:
                     content = slot.__get__(value)
@@ -143,7 +139,7 @@ class Fingerprint:
         if is_a(value, (type, types.FunctionType, types.ModuleType)):
             table[path] = f"code named {class_name(value)[1] if is_a(value, type) else name_of(value)}"
             return iter(()), True
-        if cls in (list, dict, set) or is_users(cls):  # a restore may merge or split other equal objects
+        if cls in (list, dict, set) or is_own(cls):  # a restore may merge or split other equal objects
             if id(value) in self.seen:
                 return iter(()), True
             self.seen[id(value)] = value
@@ -151,14 +147,14 @@ class Fingerprint:
             table[path] = f"{cls.__name__} of length {len(value)}"
             self.complete = self.complete and len(value) <= ITEMS_MAX
             return self.items(path, value), True
-        table[path] = f"an instance of {class_name(cls)[1]}" if is_users(cls) else "a library object"
-        if id(value) in self.seen and not is_users(cls):
+        table[path] = f"an instance of {class_name(cls)[1]}" if is_own(cls) else "a library object"
+        if id(value) in self.seen and not is_own(cls):
             return iter(()), True
         self.seen[id(value)] = value
         if memory := array_memory(value):
             self.hash_array(path, value, *memory)
             return iter(()), True
-        is_exact = all(map(is_users, MRO(cls)[:-1]))
+        is_exact = all(map(is_own, MRO(cls)[:-1]))
         self.complete = self.complete and is_exact
         found = {name: v for name, v in attributes(value).items() if is_exact or name[:1] != "_"}
         if not is_exact and has_own_pickling(cls):

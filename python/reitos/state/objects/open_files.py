@@ -18,7 +18,8 @@ from typing import Any
 
 from reitos.state.common import file_prefix, held_files
 from reitos.state.common.errors import Unsaveable, restore_notes
-from reitos.state.common.reflection import MRO, class_name, own_modules
+from reitos.state.common.reflection import MRO, class_name
+from reitos.state.common.user_code import is_own
 from reitos.state.objects import outside, substitutes, text_files
 from reitos.state.process import moved_folder
 from reitos.wording.messages import message
@@ -72,7 +73,7 @@ def _is_own_stream(tp: type) -> bool:
     bases = [class_name(base) for base in MRO(tp)]
     if [name for module, name in bases if module == "_io"] != ["_TextIOBase", "_IOBase"]:
         return False
-    return bases[0][0] == "__main__" or bases[0][0] in own_modules
+    return is_own(tp)
 
 
 def reopen_own_stream(cls: type[io.TextIOBase]) -> io.TextIOBase:

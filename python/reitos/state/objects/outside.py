@@ -13,6 +13,7 @@ import urllib.parse
 
 from reitos.state.common import held_files, native_files
 from reitos.state.common.errors import Unsaveable
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.objects import sqlite_settings, text_files
 from reitos.wording.stored_reasons import stored_reason
 
@@ -95,7 +96,7 @@ def make_file(name, mode, buffer, text, place):
 
 def map_parts(v):
     """Arguments of make_map(), for an array of NumPy that shows a file. The system knows which, and where."""
-    if v.mode != "r" or not v.filename or type(v).__module__ == "__main__":
+    if v.mode != "r" or not v.filename or type(v).__module__ in MAIN_MODULES:
         raise Unsaveable(stored_reason("unsaved-memory-map"))
     at = v.__array_interface__["data"][0]
     with io.open("/proc/self/maps") as f:

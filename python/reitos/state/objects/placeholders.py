@@ -26,9 +26,10 @@ from typing import Any
 from reitos import adapters
 from reitos.state.common import reach
 from reitos.state.common.errors import SaveTooLarge, Unsaveable
-from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, own_modules, solid_base
+from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, solid_base
 from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.common.saved_as import AS_REDUCE, How
+from reitos.state.common.user_code import is_own
 from reitos.state.objects import built_in, by_attributes, findings, gaps, pickling_code, substitutes
 from reitos.wording import stored_reasons
 from reitos.wording.stored_reasons import LIBRARY_PREFIX, PART_PREFIX, UNCOPYABLE, stored_reason
@@ -93,10 +94,6 @@ def find_hidden(hidden: Hidden, variables: Mapping[str, object]) -> Lost:
             for name, found in reach.find(variables, hidden.keys(), _is_barrier).items()}
 
 
-def is_users(tp: type) -> bool:
-    return class_name(tp)[0] in ("__main__", *own_modules)
-
-
 def is_object_array(v: Any) -> bool:
     return class_name(type(v)) == ("numpy", "ndarray") and v.dtype.hasobject
 
@@ -150,12 +147,12 @@ class Planner:
             return owner.__globals__ is self._live
         if is_a(owner, type):
             return tp in (type, abc.ABCMeta) and all(
-                is_users(t) or class_name(t)[0] in NEUTRAL_MODULES for t in MRO(owner))
+                is_own(t) or class_name(t)[0] in NEUTRAL_MODULES for t in MRO(owner))
         if tp in HOLDERS or solid_base(tp) not in LAYOUTS:
             return tp in HOLDERS
         for base in MRO(tp):
             module, rule = str(class_name(base)[0]), adapters.rule_for(base)
-            if is_users(base) or module in NEUTRAL_MODULES:
+            if is_own(base) or module in NEUTRAL_MODULES:
                 continue
             if module.partition(".")[0] in sys.stdlib_module_names or (rule and rule.kind != "trimmed"):
                 return False

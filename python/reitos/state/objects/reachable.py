@@ -16,7 +16,8 @@ from typing import Any
 from reitos import _state
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, codes, instructions
 from reitos.state.common import reach
-from reitos.state.common.reflection import class_name, is_a, lookup, own_modules, python_class
+from reitos.state.common.reflection import class_name, is_a, lookup, python_class
+from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.state.frames import frame_reader
 from reitos.state.objects.substitutes import is_librarys
 
@@ -24,10 +25,6 @@ SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, types.Co
 CODE = types.FunctionType, types.GeneratorType, types.ModuleType, type
 # Their objects lead to every variable.
 KERNEL_PACKAGES = "ipykernel.", "IPython.", "reitos.kernel.", "reitos.state.saving.", "reitos.state.daemon."
-
-
-def is_users(module: object) -> bool:
-    return module == "__main__" or module in own_modules
 
 
 @functools.lru_cache(4096)
@@ -114,7 +111,7 @@ class Reachable:
 
     def _add_names(self, code: types.CodeType, scope: dict[str, Any], label: str) -> None:
         module = scope.get("__name__")
-        if scope is self._namespace or is_users(module):
+        if scope is self._namespace or is_own_module(module):
             variables, attributes = names_in(code)
             self.attributes |= attributes
             self.add_variables(variables, scope, label)

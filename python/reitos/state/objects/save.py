@@ -25,7 +25,6 @@ from reitos.state.common.reflection import (
     find,
     instances,
     lookup,
-    own_modules,
     python_class,
     slots_of,
     solid_base,
@@ -41,6 +40,7 @@ from reitos.state.common.saved_as import (
     BY_REFUSAL,
     make,
 )
+from reitos.state.common.user_code import is_own_module
 from reitos.state.objects import attributes as stored
 from reitos.state.objects import (
     background_work,
@@ -373,7 +373,7 @@ class Handlers:
         if python_class(tp) and singletons(tp):  # plotly removes classes of which it needs one object
             return BY_HANDLER, self.settings
         if tp.__flags__ & HEAP and solid is object:
-            made = module != "__main__" and module not in own_modules  # by a function of a library
+            made = not is_own_module(module)  # by a function of a library
             reduces = lookup(tp, "__reduce__") is not object.__dict__["__reduce__"]
             pickling = pickling_code.methods(tp, by_attributes.METHODS)
             if not made and any(f.__module__ == module for f in pickling):

@@ -41,11 +41,11 @@ from reitos.state.common import waiting
 from reitos.state.common.reflection import is_a, lookup
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How
 from reitos.state.common.timers import timers
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import built_in, by_attributes, findings, restored_threads, service_loops, substitutes
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.line_gate import LineGate
-from reitos.state.objects.reachable import is_users
 
 KERNEL_PACKAGES = {"ipykernel", "IPython", "tornado", "zmq", "reitos", "tqdm", "debugpy", "_pydevd_bundle",
                    "pydevd"}
@@ -116,7 +116,7 @@ def _may_be_service(thread: threading.Thread) -> bool:
         return False
     module = str(function.__globals__.get("__name__"))
     package = module.partition(".")[0]
-    if is_users(module) or package in KERNEL_PACKAGES or package in sys.stdlib_module_names:
+    if is_own_module(module) or package in KERNEL_PACKAGES or package in sys.stdlib_module_names:
         return False
     return _is_vouched_for(thread, function) or service_loops.find(function.__code__) is not None
 

@@ -7,6 +7,7 @@ import sys
 import types
 from typing import Any
 
+from reitos.state.common.user_code import Owner, owner_of_file
 from reitos.state.process import ambient, credentials
 
 ITEMS_MAX = 2000  # in all containers of a value
@@ -53,7 +54,8 @@ def select(frame: types.FrameType, dead: dict[str, Any], read: set[str]) -> set[
 
     read: the global variables that the rest of its code may read.
     """
-    if ambient.excluded or "-packages/" in frame.f_code.co_filename:  # an excluded value must not be saved
+    # An excluded value must not be saved, and nobody corrects a library's code.
+    if ambient.excluded or owner_of_file(frame.f_code.co_filename) is Owner.LIBRARY:
         return set()
     found = {name for name, value in dead.items() if _is_library(value) or _is_small(name, value)}
     for typo in read - frame.f_globals.keys() - vars(builtins).keys():

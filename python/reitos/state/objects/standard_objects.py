@@ -23,6 +23,7 @@ from reitos.state.common import lazy_imports
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import MRO, class_name, find
 from reitos.state.common.saved_as import AS_ALIAS, AS_BYTES, AS_GLOBAL, AS_OTHER, AS_REDUCE, How, Memory, make
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.objects import (
     background_work,
     by_attributes,
@@ -236,7 +237,7 @@ def type_alias(save: Handlers, v: Any) -> How:
 
 def sentinel(save: Handlers, v: Any) -> How:
     """Of Python 3.15. A copy of a library's would not be recognized by that library."""
-    if v.__module__ != "__main__":
+    if v.__module__ not in MAIN_MODULES:
         return save.named(v, v.__name__)
     return AS_REDUCE, (restore_sentinel, (v.__name__, repr(v)))
 

@@ -21,17 +21,9 @@ from typing import Any, NoReturn
 from reitos import _state
 from reitos.state.common import reach
 from reitos.state.common.names import user_names
-from reitos.state.common.reflection import (
-    MRO,
-    class_name,
-    find,
-    is_a,
-    lookup,
-    own_modules,
-    python_class,
-    solid_base,
-)
+from reitos.state.common.reflection import MRO, class_name, find, is_a, lookup, python_class, solid_base
 from reitos.state.common.restored import RUNNING_CELL, abridged, shortened, shortened_path, shown, variable_of
+from reitos.state.common.user_code import own_modules
 from reitos.state.objects import built_in, progress_bars
 from reitos.state.objects.attributes import instance_dict
 from reitos.wording import losses

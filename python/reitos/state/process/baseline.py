@@ -27,16 +27,8 @@ from reitos import _state, adapters
 from reitos.patches import import_hooks
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
-from reitos.state.common.reflection import (
-    ABSENT,
-    MRO,
-    class_name,
-    is_a,
-    lookup,
-    own_modules,
-    slots_of,
-    solid_base,
-)
+from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, slots_of, solid_base
+from reitos.state.common.user_code import is_own_at_import, is_users_file, own_modules
 from reitos.state.process import caches
 
 OPAQUE, DICT, LIST, SET, DEQUE, SLOTS, CLASS, SPECIAL, ATTRIBUTES = range(9)  # as in watch.c
@@ -68,7 +60,7 @@ class Baseline:
     generators: list[tuple[random.Random, Any]] = field(default_factory=list)  # with their initial states
     references: dict[int, tuple[str, str] | None] = field(default_factory=dict)
     imported_names: dict[str, set[str]] = field(default_factory=dict)  # by module that is not installed
-    is_users: Callable[[str], bool] | None = None  # of a module; None until begin()
+    has_begun: bool = False
     on_import: Callable[[], None] = lambda: None
 
 
@@ -80,13 +72,6 @@ state = Baseline()
 
 def thread_attributes(local: threading.local) -> Any:
     return threading.local.__getattribute__(local, "__dict__")
-
-
-def is_users_class(tp: type) -> bool:
-    """Returns whether its instances stay the user's if an import takes one, as from a replaced sys.stdout."""
-    module = class_name(tp)[0]
-    assert state.is_users is not None
-    return module in ("__main__", "__mp_main__") or module in sys.modules and state.is_users(module)
 
 
 def layout_of(tp: type) -> tuple[int, Any, tuple[Any, ...]] | None:
@@ -104,7 +89,8 @@ def layout_of(tp: type) -> tuple[int, Any, tuple[Any, ...]] | None:
         return OPAQUE, thread_attributes, ()
     if tp in KINDS:
         return KINDS[tp], False, ()
-    if is_users_class(tp):
+    # Its instances stay the user's if an import takes one, as from a replaced sys.stdout.
+    if is_own_at_import(class_name(tp)[0]):
         return None
     if any(caches.is_ignored_class(class_name(t)[0]) for t in mro[:-1] if t not in (*KINDS, threading.local)):
         return None
@@ -129,13 +115,12 @@ def add_module(module: Any) -> None:
     name = object.__getattribute__(module, "__dict__").get("__name__")
     if type(name) is not str or sys.modules.get(name) is not module:
         return
-    assert state.is_users is not None
     content = object.__getattribute__(module, "__dict__")
     file = content.get("__file__")
-    if type(file) is str and "-packages/" not in file and name.partition(".")[0] not in sys.stdlib_module_names:
+    if type(file) is str and is_users_file(file):
         state.imported_names[name] = set(content)
     in_library = "." in name and _state.watch_node(sys.modules.get(name.partition(".")[0]))
-    if in_library or (name not in ("__main__", "__mp_main__") and not state.is_users(name)):
+    if in_library or not is_own_at_import(name):
         note_generators(_state.watch_module(module, name, caches.is_ignored(name), layout_of))
 
 
@@ -194,13 +179,13 @@ def after_import(module: Any, outermost: bool) -> None:
             absorb()
 
 
-def begin(is_users: Callable[[str], bool], on_import: Callable[[], None]) -> None:
+def begin(on_import: Callable[[], None]) -> None:
     """The current state of all loaded modules is the baseline. Later imports extend it.
 
-    `is_users` selects modules that cannot be libraries. `on_import` is called after each outermost import.
+    `on_import` is called after each outermost import.
     """
-    first = state.is_users is None
-    state.is_users, state.on_import = is_users, on_import
+    first = not state.has_begun
+    state.has_begun, state.on_import = True, on_import
     if first:
         hooks = [functools.partial(capture_setting, "library state", hook)  # an import must not fail with us
                  for hook in (before_import, after_import)]

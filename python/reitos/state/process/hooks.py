@@ -16,7 +16,8 @@ import weakref
 from reitos import _state
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import cell_sources
-from reitos.state.common.reflection import MAIN_MODULES, class_name, find
+from reitos.state.common.reflection import class_name, find
+from reitos.state.common.user_code import MAIN_MODULES
 
 CALLED, KNOWN, REMEMBERED = "called by ", "known to ", "remembered by "
 LISTS = "input_transformers_cleanup", "input_transformers_post", "ast_transformers"

@@ -10,6 +10,7 @@ import sys
 from typing import Any
 
 from reitos.patches.patching import Patch
+from reitos.state.common.user_code import MAIN_MODULES
 
 REGISTER = "register_pytree_node", "register_pytree_with_keys", "register_dataclass"
 
@@ -36,7 +37,7 @@ def noted(f):
             return cls
         done = f(*args, **named)
         with TREES.recording():
-            if cls.__module__ == "__main__":
+            if cls.__module__ in MAIN_MODULES:
                 trees = {**trees, cls: (f.__name__, args, named)}
         return done
     return register

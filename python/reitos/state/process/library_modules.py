@@ -15,6 +15,7 @@ from typing import Any
 
 from reitos import adapters
 from reitos.patches import import_hooks
+from reitos.state.common import user_code
 
 Origin = tuple[str, dict[str, Any]]  # the adapter's package, and plain arguments for its load_module()
 
@@ -37,11 +38,7 @@ class LibraryLoader:
 def note(name: str, package: str, **arguments: Any) -> None:
     """Records that the library `package` is about to load a module. For any thread."""
     _origins[name] = package, arguments
-
-
-def is_noted(name: str) -> bool:
-    """Returns whether a library has loaded this top-level module."""
-    return name in _origins
+    user_code.loaded_by_libraries.add(name)
 
 
 def capture() -> dict[str, Origin] | None:
@@ -52,4 +49,5 @@ def restore(origins: dict[str, Origin]) -> None:
     """Makes each of these modules importable. One that this process has loaded keeps its own origin."""
     for name, origin in origins.items():
         _origins.setdefault(name, origin)
+        user_code.loaded_by_libraries.add(name)
         import_hooks.set_loader(name, LibraryLoader())  # type: ignore[arg-type]

@@ -21,8 +21,9 @@ from typing import Any
 from reitos import _state, adapters
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.former_value import FORGOTTEN, FormerValue
-from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals, own_modules
+from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals
 from reitos.state.common.restored import abridged
+from reitos.state.common.user_code import own_modules
 from reitos.state.process import baseline, caches, credentials, registries
 from reitos.state.process.baseline import ATTRIBUTES, DICT, SET, SLOTS, Change, Items
 from reitos.wording import losses

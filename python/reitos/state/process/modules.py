@@ -36,17 +36,17 @@ from io import open  # the notebook may wrap the builtin one
 
 from reitos import _state, adapters
 from reitos.patches import import_hooks
-from reitos.state.common import generated_code, held_files
+from reitos.state.common import generated_code, held_files, user_code
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import cell_sources, keys
-from reitos.state.common.reflection import ABSENT, class_name, find, lookup, originals, own_modules
+from reitos.state.common.reflection import ABSENT, class_name, find, lookup, originals
+from reitos.state.common.user_code import own_modules
 from reitos.state.process import (
     baseline,
     computed_defaults,
     hooks,
     jax_parts,
-    library_modules,
     library_state,
     native_settings,
     patches,
@@ -64,7 +64,6 @@ MADE, REGISTRY, KEY = "module made by the notebook: ", "registry ", "key "
 TREES = (REGISTRY + "jax",)  # it holds nothing but classes, and changes by a new one only
 WIDGET_CONTROL = "jupyter.widget.control"
 TEXTS_MAX = 8  # earlier sources of a module
-LARGE = 100  # modules of a package
 
 
 def is_alias(magic):
@@ -75,10 +74,7 @@ class Start:
     """How the process began, and what has been looked at since."""
 
     def __init__(self):
-        self.path = {os.path.abspath(p) for p in sys.path if isinstance(p, str) and p}
-        # PYTHONPATH, or the launcher of an older ipykernel, may have put the notebook's folder there.
-        with contextlib.suppress(FileNotFoundError):  # the folder was deleted
-            self.path.discard(os.getcwd())
+        user_code.note_start()
         listed = os.environ.get("PYTHONPATH", "").split(os.pathsep)
         self.pythonpath = {os.path.abspath(p) for p in listed if p}
         self.listed = {}      # name of a module from there, or of a large editable package -> (spec, sum)
@@ -119,13 +115,6 @@ def signals():
 start = Start()
 
 
-def is_users_module(name):
-    """Asked during an import. The folders that this lists are no inputs of the cell for `reitos repeat`."""
-    events = sys.modules.get("reitos.audit.events")
-    with events.paused() if hasattr(events, "paused") else contextlib.nullcontext():
-        return beside(name, editable=False)
-
-
 def begin():
     start.__init__()
     generated_code.begin()
@@ -133,81 +122,10 @@ def begin():
     hooks.begin()
     registries.begin()
     settings.begin()
-    baseline.begin(is_users_module, jax_parts.watch)
+    baseline.begin(jax_parts.watch)
 
 
 # ---- modules beside the notebook ----
-
-
-@functools.cache
-def is_installed(folder):
-    """pip leaves a description beside what it has put there: that is a library, and not the notebook's."""
-    try:
-        return any(name.endswith(".dist-info") for name in os.listdir(folder))
-    except OSError:
-        return False
-
-
-@functools.cache
-def worked_on():
-    """Folders of packages that were installed with pip's --editable: files in site-packages name them."""
-    found = {os.path.dirname(path) for name, m in list(sys.modules.items()) if name.startswith("__editable__")
-             for path in getattr(m, "MAPPING", {}).values()}
-    for site in filter(os.path.isdir, map(os.path.abspath, filter(None, start.path))):
-        for file in os.listdir(site) if is_installed(site) else ():
-            if file.endswith(".pth"):
-                with contextlib.suppress(OSError, UnicodeDecodeError), open(os.path.join(site, file)) as f:
-                    lines = f.read().splitlines()
-                    found.update(os.path.abspath(os.path.join(site, line)) for line in lines if line)
-    return found
-
-
-def places_of(top: object) -> list[str]:
-    """Returns a top-level module's file or folder. A package without __init__.py may have several folders."""
-    file = getattr(top, "__file__", None)
-    if isinstance(file, str):
-        file = os.path.abspath(file)
-        return [os.path.dirname(file) if hasattr(top, "__path__") else file]
-    folders = getattr(getattr(top, "__spec__", None), "submodule_search_locations", None) or ()
-    return [os.path.abspath(folder) for folder in folders if os.path.isdir(folder)]
-
-
-def source_folder(name):
-    """The folder that holds the module's top-level package; None for an installed library."""
-    package = name.partition(".")[0]
-    folders = [os.path.dirname(place) for place in places_of(sys.modules.get(package))]
-    if not folders or package in ("reitos", "__main__", "__mp_main__"):
-        return None
-    if library_modules.is_noted(package):
-        return None
-    for folder in folders:
-        if is_installed(folder) or re.search("/(site|dist)-packages/", folder):  # or what a library brings
-            return None
-    return folders[0]
-
-
-def beside(name, editable=True):
-    """Is it found where this process did not look for modules when it began, but does now? Or where somebody
-    works on it, unless it is a large package: to look at all of it after each cell would take long."""
-    top, folder = sys.modules.get(name.partition(".")[0]), source_folder(name)
-    if folder is None:
-        return False
-    if folder in worked_on():
-        return editable and sum(n.startswith(top.__name__ + ".") for n in list(sys.modules)) < LARGE
-    return folder not in start.path and (folder in looked_at() or is_loaded_by_path(top))
-
-
-def looked_at():
-    """Folders in which Python looks for modules."""
-    return {os.path.abspath(p) for p in sys.path if isinstance(p, str)}
-
-
-def is_loaded_by_path(module):
-    """With importlib, from a file that no import would find, and not by a library from one of its own."""
-    file = getattr(module, "__file__", None)
-    if not isinstance(file, str):  # a package without __init__.py
-        return False
-    return file.endswith(".py") and not file.startswith((sys.prefix + os.sep, sys.base_prefix + os.sep))
 
 
 def elsewhere():
@@ -216,7 +134,7 @@ def elsewhere():
     found, folders = {n: f for n, f in start.elsewhere.items() if n not in sys.modules}, None
     for name, module in start.own.items():
         if "." not in name and isinstance(vars(module).get("__file__"), str):
-            folders = folders or looked_at()
+            folders = folders or user_code.searched_folders()
             folder = os.path.dirname(os.path.abspath(module.__file__))
             if (os.path.dirname(folder) if hasattr(module, "__path__") else folder) not in folders:
                 found[name] = os.path.abspath(module.__file__)
@@ -384,12 +302,13 @@ def sum_listed_modules():
 def variables():
     if len(sys.modules) != len(start.modules):
         names = set(sys.modules)
-        is_own, folder_of = functools.cache(beside), functools.cache(source_folder)  # alike in one package
+        # The answers are alike in one package.
+        is_own, folder_of = functools.cache(user_code.is_beside), functools.cache(user_code.source_folder)
         for name in names - start.modules:
             if is_own(name.partition(".")[0]):
                 start.own[name] = sys.modules[name]
                 own_modules.add(name)
-            elif folder_of(name.partition(".")[0]) in start.pythonpath | worked_on():
+            elif folder_of(name.partition(".")[0]) in start.pythonpath | user_code.editable_folders():
                 start.listed[name] = None, None
         start.modules = names
     sum_listed_modules()
@@ -657,7 +576,7 @@ def place(name, value, shell):
     else:
         module, inner, attribute = variable_at(name)
         at = patches.holder(module, inner)
-        if not beside(module):
+        if not user_code.is_beside(module):
             patches.patch((module, inner, attribute), patches.value_at(at, attribute))
         setattr(at, attribute, value)
 
@@ -665,7 +584,7 @@ def place(name, value, shell):
 def undo_attribute(path, attribute, known):
     module, inner = owner_at(path)
     at = patches.holder(module, inner)
-    if not beside(module):
+    if not user_code.is_beside(module):
         value = patches.original((module, inner, attribute))
         patches.start.patched.discard((module, inner, attribute))
     elif any(name.startswith(path + ".") for name in known):

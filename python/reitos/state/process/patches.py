@@ -19,7 +19,6 @@ from reitos.analysis.source import parse_cell
 from reitos.state.common.former_value import FORGOTTEN, FormerValue, is_same, recall
 from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import (
-    MAIN_MODULES,
     ABSENT,
     IMMUTABLE,
     ahead,
@@ -30,10 +29,10 @@ from reitos.state.common.reflection import (
     is_a,
     lookup,
     originals,
-    own_modules,
     python_class,
     set_names,
 )
+from reitos.state.common.user_code import MAIN_MODULES, own_modules
 
 SETS = re.compile(r"\.\s*\w+\s*([-+*/%&|^@]|//|\*\*|<<|>>)?=(?!=)|setattr")
 MENTIONS = re.compile(r"[^\W\d]\w*(?:\.\w+)*")

@@ -14,7 +14,7 @@ import time
 
 from reitos.patches.patching import Patch
 from reitos.state.common.errors import capture_setting
-from reitos.state.common.reflection import MAIN_MODULES
+from reitos.state.common.user_code import MAIN_MODULES, is_own_at_import
 from reitos.state.process import baseline, jax_parts
 
 DIALECT = ("delimiter", "doublequote", "escapechar", "lineterminator", "quotechar", "quoting",
@@ -99,7 +99,7 @@ def is_lost_with_process(caller):
     name = caller.f_globals.get("__name__")
     if name in MAIN_MODULES:
         return True
-    if not isinstance(name, str) or not baseline.state.is_users(name):
+    if not is_own_at_import(name):
         return False
     return not is_importing(caller)
 

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from reitos import _state, adapters
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, instructions
 from reitos.analysis.source import parse_cell
-from reitos.state.common import reflection
+from reitos.state.common import reflection, user_code
 from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import MRO, class_name, find, is_a, lookup, python_class, solid_base
 from reitos.state.process import caches, patches, traits
@@ -137,7 +137,7 @@ def origin(v: object) -> tuple[str, str] | None:
     if is_native_function(v):
         module, name = getattr(v, "__module__", None), getattr(v, "__name__", None)
         where = (str(module), str(name)) if find(module, name) is v else None
-    return None if where is None or where[0] in reflection.own_modules or is_known(where[0]) else where
+    return None if where is None or where[0] in user_code.own_modules or is_known(where[0]) else where
 
 
 def is_native_object(v: object) -> bool:

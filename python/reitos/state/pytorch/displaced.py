@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from reitos.resources import gate
 from reitos.state.common import reach
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.pytorch import device_memory, wrapper_tensors
 from reitos.wording.messages import message
 
@@ -262,7 +263,7 @@ def holds_displaced(values: Iterable[object], namespace: dict[str, object],
         return False
 
     def parts_of(value: object) -> Iterator[object]:
-        is_main_code = callable(value) and getattr(value, "__module__", None) == "__main__"
+        is_main_code = callable(value) and getattr(value, "__module__", None) in MAIN_MODULES
         return filter(gc.is_tracked, gc.get_referents(value) if is_main_code else reach.data_in(value))
 
     traversal = reach.Traversal(parts_of, SEARCH_MAX)

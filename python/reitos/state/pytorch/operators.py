@@ -23,7 +23,7 @@ from typing import Any
 
 from reitos.adapters import Unsaveable
 from reitos.patches import patching
-from reitos.state.common.reflection import MAIN_MODULES
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.wording.messages import message
 from reitos.wording.stored_reasons import stored_reason
 

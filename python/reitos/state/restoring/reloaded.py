@@ -26,7 +26,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from reitos.analysis import parsing
-from reitos.state.common import continue_options, held_files, mark, reflection
+from reitos.state.common import continue_options, held_files, mark, reflection, user_code
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
 from reitos.state.common.restored import RUNNING_CELL, abridged
@@ -166,7 +166,7 @@ def prepare(seconds: float = PREPARE_S) -> None:
 
     It stops after `seconds` of CPU time. A save parses what is not prepared by then. For the main thread.
     """
-    deadline, is_own = time.thread_time() + seconds, functools.cache(modules.beside)
+    deadline, is_own = time.thread_time() + seconds, functools.cache(user_code.is_beside)
     for name in [name for name in list(baseline.state.imported_names) if name not in _considered]:
         if time.thread_time() >= deadline:
             return

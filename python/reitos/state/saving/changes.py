@@ -16,9 +16,9 @@ import types
 from reitos import _state
 from reitos.analysis.mentions import mentions
 from reitos.state.common.errors import SaveTooLarge
-from reitos.state.common.reflection import own_modules
 from reitos.state.common.restored import shown
 from reitos.state.common.timers import timers
+from reitos.state.common.user_code import own_modules
 from reitos.state.objects import findings
 from reitos.state.process import library_state, modules, secret_values
 from reitos.state.pytorch import device_memory

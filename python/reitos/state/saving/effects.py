@@ -19,7 +19,8 @@ from reitos.analysis.names import HISTORY_NAME, codes, may_read_namespace, own_a
 from reitos.analysis.source import compiled
 from reitos.state.common import audit_events
 from reitos.state.common.names import KERNEL_NAMES
-from reitos.state.common.reflection import DICT, MAIN_MODULES, MRO, class_name, find, is_a
+from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.process import setting_changes
 
 SOURCE_MAX = 100_000  # characters of a cell whose names are looked for

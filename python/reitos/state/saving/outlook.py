@@ -20,7 +20,8 @@ from typing import Any
 from reitos.analysis.names import codes
 from reitos.analysis.source import parse
 from reitos.state.common.host import Host
-from reitos.state.common.reflection import DICT, MAIN_MODULES, MRO, is_a
+from reitos.state.common.reflection import DICT, MRO, is_a
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.saving.effects import SOURCE_MAX
 
 SOURCES_MAX = 4096  # whose last run is remembered

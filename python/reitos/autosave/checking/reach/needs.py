@@ -24,12 +24,13 @@ from reitos.autosave.checking.reach.obstacles import LOOPS, Inexact
 from reitos.autosave.frames.call_stack import Level, is_library
 from reitos.autosave.frames.position import Position
 from reitos.state.common import continue_options
-from reitos.state.common.reflection import MRO, class_name
+from reitos.state.common.reflection import MRO
 from reitos.state.common.restored import RUNNING_CELL, shown
+from reitos.state.common.user_code import is_own
 from reitos.state.frames.remainder import Remainder
 from reitos.state.objects import attributes, parts, substitutes
 from reitos.state.objects.findings import Findings, Gap
-from reitos.state.objects.reachable import Reachable, is_users
+from reitos.state.objects.reachable import Reachable
 from reitos.state.process import caches, library_state
 from reitos.wording.messages import message
 
@@ -121,14 +122,14 @@ class Needs:
     def _is_unused_attribute(self, gap: Gap) -> bool:
         """Whether only an instance of the user's class holds it, and only the constructor has used it."""
         holder, part, reached = gap.holder, gap.trail[-1], self._reached
-        if holder is None or not is_users(class_name(type(holder))[0]):
+        if holder is None or not is_own(type(holder)):
             return False
         held = attributes.instance_dict(holder)
         names = {name for name, value in held.items() if value is part}
         if not names or not reached.is_complete or not reached.referrers[id(part)] <= {id(holder), id(held)}:
             return False
         read = reached.attributes.union(*(parts.known_to(base) for base in MRO(type(holder))
-                                          if not is_users(class_name(base)[0])))
+                                          if not is_own(base)))
         return names.isdisjoint(read) and READS_ANY_ATTRIBUTE.isdisjoint(reached.attributes | reached.variables)
 
     def list_gaps(self) -> Iterator[tuple[str, Gap]]:

@@ -15,12 +15,12 @@ from collections.abc import Iterator
 
 from reitos.analysis.names import codes
 from reitos.autosave.frames.call_stack import Level, is_library, is_toolkit
+from reitos.state.common import user_code
 from reitos.state.common.own_time import unqueued_clock
 from reitos.state.common.reach import Traversal, data_in
-from reitos.state.common.reflection import is_a, own_modules
+from reitos.state.common.reflection import is_a
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import BEFORE, Body, number_of
-from reitos.state.process import modules
 from reitos.state.pytorch import autograd
 from reitos.state.saving.changes import package_of
 from reitos.state.saving.effects import Walk
@@ -29,13 +29,6 @@ DIFFERENTIATES = {"backward", "manual_backward", "grad"}
 OBJECTS_MAX = 20_000  # visited in one search
 ITEMS_MAX = 200  # of one container, from each end
 ABANDONED_S = 60  # a graph that has waited this long is taken to be a leftover, such as that of p.clone()
-
-
-def _is_uninstalled(package: str) -> bool:
-    """Returns whether the package is the user's own, or runs from a checkout."""
-    if package in own_modules:
-        return True
-    return package not in sys.stdlib_module_names and modules.source_folder(package) is not None
 
 
 def _may_differentiate_anything(frame: types.FrameType) -> bool:
@@ -50,7 +43,8 @@ class Reach(Walk):
 
     def __init__(self, value: object, namespace: dict[str, object]) -> None:
         super().__init__(namespace)
-        self.differentiates = _is_uninstalled(str(package_of(value)))  # Walk does not enter modules
+        # Walk does not enter modules, so an own module or a checkout may do anything.
+        self.differentiates = user_code.source_folder(str(package_of(value))) is not None
         self.value(value)
 
     def code(self, code: types.CodeType) -> None:

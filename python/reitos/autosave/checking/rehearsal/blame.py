@@ -25,6 +25,7 @@ from typing import Any
 
 from reitos.autosave.checking.rehearsal.job import Job
 from reitos.patches.patching import Patch
+from reitos.state.common.user_code import is_users_frame
 from reitos.state.objects.load import Context
 from reitos.wording.messages import message
 
@@ -119,7 +120,7 @@ class Blame:
         importers = [frame for frame in stack
                      if frame.f_code.co_name == "<module>" and _module_of(frame) != "__main__"
                      and frame.f_back is not None]
-        if importers and re.search("-packages/|/lib/python", importers[0].f_code.co_filename):
+        if importers and not is_users_frame(importers[0]):
             self._importers.add(_module_of(importers[-1]))
         else:
             self._has_contact = True

@@ -21,7 +21,8 @@ from reitos.autosave.checking.witness import places, samples
 from reitos.autosave.checking.witness.samples import Fingerprint, Kind
 from reitos.autosave.frames import call_stack, progress
 from reitos.autosave.frames.call_stack import Level
-from reitos.state.common.reflection import MAIN_MODULES, class_name, is_a, lookup, own_modules
+from reitos.state.common.reflection import class_name, is_a, lookup
+from reitos.state.common.user_code import is_own_module
 from reitos.state.objects import attributes
 from reitos.state.process import ambient, secret_values
 from reitos.state.saving.effects import Walk
@@ -102,7 +103,7 @@ def _attributes_of(value: object) -> dict[str, object]:
 
 def _is_users(value: object) -> bool:
     module = class_name(type(value))[0]
-    return module in (*MAIN_MODULES, "builtins", "collections", "types", "argparse") or module in own_modules
+    return module in ("builtins", "collections", "types", "argparse") or is_own_module(module)
 
 
 def _parts_of(value: Any) -> Iterator[tuple[Key, object]]:
@@ -137,8 +138,7 @@ def _is_worth_visiting(value: object) -> bool:
     if is_a(value, OPAQUE):
         return False
     if type(value) is types.FunctionType:
-        module = value.__globals__.get("__name__")
-        return value.__closure__ is not None and (module in MAIN_MODULES or module in own_modules)
+        return value.__closure__ is not None and is_own_module(value.__globals__.get("__name__"))
     return not is_a(value, dict) or dict.__len__(value) > 0  # type: ignore[arg-type]
 
 

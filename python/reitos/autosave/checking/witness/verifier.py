@@ -38,9 +38,8 @@ from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
 from reitos.state.common import continue_options, names
 from reitos.state.common.quiet_warnings import saving_quietly
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.state.daemon.witness_store import WitnessStore
-from reitos.state.objects.reachable import is_users
 from reitos.state.process import modules
 from reitos.wording.messages import message
 
@@ -274,7 +273,7 @@ class Verifier:
             return
         series = self._witness.series[old.series]
         self._library_texts = [level.definition.text for level in levels
-                               if level.definition and not is_users(level.frame.f_globals.get("__name__"))]
+                               if level.definition and not is_own_module(level.frame.f_globals.get("__name__"))]
         with saving_quietly():
             new = Step(old.series, old.passes, places.position_of(levels), 0,
                        observation.read_values(levels, series.probes, old.values), self._read_loss(old, levels))

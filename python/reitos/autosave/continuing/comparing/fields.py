@@ -18,6 +18,7 @@ from reitos.autosave.continuing.comparing import containers, iterators, kinds, s
 from reitos.autosave.continuing.comparing.scopes import Frame, Scopes
 from reitos.state.common import names, reflection
 from reitos.state.common.reflection import ABSENT
+from reitos.state.common.user_code import is_own, own_modules
 from reitos.state.objects import field_rules
 from reitos.state.objects.attributes import assign, instance_dict, snapshot
 
@@ -44,7 +45,7 @@ OPAQUE_PACKAGES = {"logging", "threading", "_thread", "multiprocessing", "concur
 
 def is_opaque(value: object) -> bool:
     """Returns whether the value has the state of a process or a display, which an outline leaves out."""
-    if type(value) in (Scopes, Frame) or kinds.is_own(type(value)) or kinds.is_a(value, *kinds.PASSES):
+    if type(value) in (Scopes, Frame) or is_own(type(value)) or kinds.is_a(value, *kinds.PASSES):
         return False
     return kinds.package_of(type(value)) in OPAQUE_PACKAGES or kinds.rule_for(value).is_opaque
 
@@ -73,7 +74,7 @@ def wraps_own_code(value: object) -> bool:
     if type(inner) is functools.partial:
         inner = inner.func
     if type(inner) in (types.FunctionType, types.MethodType):
-        return kinds.is_own(inner)
+        return is_own(inner)
     return inner is not value and wraps_own_code(inner)
 
 
@@ -127,7 +128,7 @@ class _ContainerAccess(Access):
         for key, item in containers.of(holder).items(holder):
             if not kinds.is_plain(key) or (type(key) is int and key in ADDRESSES):
                 continue
-            if kinds.is_own(type(key)):  # another process could not unpickle a member of the user's enumeration
+            if is_own(type(key)):  # another process could not unpickle a member of the user's enumeration
                 found[NAMED_ITEM, repr(key)] = item
             else:
                 found[ITEM, key] = item
@@ -176,7 +177,7 @@ class _FunctionAccess(Access):
         return found | {(DEFAULT, name): value for name, value in defaults.items()}
 
     def read_settings(self, holder: Any) -> dict[Key, Any]:
-        return {key: part for key, part in self.read(holder).items() if key[0] == CELL or kinds.is_own(holder)}
+        return {key: part for key, part in self.read(holder).items() if key[0] == CELL or is_own(holder)}
 
     def get(self, holder: Any, key: Key) -> Any:
         return OBJECT.get(holder, key) if key[0] == ATTRIBUTE else super().get(holder, key)
@@ -196,7 +197,7 @@ class _FunctionAccess(Access):
 
 class _ClassAccess(Access):
     def read_settings(self, holder: Any) -> dict[Key, Any]:
-        return self.read(holder) if kinds.is_own(holder) else {}
+        return self.read(holder) if is_own(holder) else {}
 
     def read(self, holder: Any) -> dict[Key, Any]:
         return {(ATTRIBUTE, name): item for name, item in reflection.DICT(holder).items()
@@ -211,7 +212,7 @@ class _ClassAccess(Access):
 
 class _ModuleAccess(Access):
     def read_settings(self, holder: Any) -> dict[Key, Any]:
-        return super().read_settings(holder) if vars(holder).get("__name__") in reflection.own_modules else {}
+        return super().read_settings(holder) if vars(holder).get("__name__") in own_modules else {}
 
 
 class _PartialAccess(Access):

@@ -12,6 +12,7 @@ from typing import Any
 
 from reitos.autosave.continuing.comparing import containers
 from reitos.state.common import reach, reflection
+from reitos.state.common.user_code import is_own
 from reitos.state.objects import field_rules
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
@@ -59,12 +60,6 @@ def is_a(value: object, *classes: str) -> bool:
 def rule_for(value: object) -> field_rules.FieldRule:
     """Returns what the libraries' adapters say about the value's fields."""
     return field_rules.find(lineage(value))
-
-
-def is_own(definition: Any) -> bool:
-    """Returns whether a class or function is the user's."""
-    module = definition.__module__
-    return module in reflection.MAIN_MODULES or module in reflection.own_modules
 
 
 def is_from_library(value: object) -> bool:

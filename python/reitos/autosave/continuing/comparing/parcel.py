@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.autosave.continuing.comparing import kinds
-from reitos.state.common import reflection
+from reitos.state.common import reflection, user_code
 
 GLOBALS = -1  # the number of the program's namespace
 GENERATED_MEMBERS = {"__dict__", "__weakref__", "_abc_impl", "__slots__"}
@@ -71,7 +71,7 @@ class _Packer(pickle.Pickler):
         kind = type(value)
         if kind is types.FunctionType and not _is_importable(value):
             return self._reduce_function(value)
-        if reflection.is_a(value, type) and kinds.is_own(value) and not _is_importable(value):
+        if reflection.is_a(value, type) and user_code.is_own(value) and not _is_importable(value):
             members = {name: member for name, member in vars(value).items()
                        if name not in GENERATED_MEMBERS and type(member) is not types.MemberDescriptorType}
             members["__qualname__"] = value.__qualname__

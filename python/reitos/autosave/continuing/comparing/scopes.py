@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.analysis import source as sources
-from reitos.state.common import reflection
+from reitos.autosave.frames import call_stack
+from reitos.state.common import reflection, user_code
 from reitos.state.common.host import Host
 from reitos.state.frames import definitions, frame_reader
 from reitos.state.frames.syntax import Body, Point
@@ -39,7 +40,7 @@ class Frame:
 
     @property
     def is_library(self) -> bool:
-        return self.code is not None and "-packages/" in self.code.co_filename
+        return self.code is not None and call_stack.is_library(self.code)
 
     def stand_at(self, body: Body, point: Point) -> None:
         self.path = body.paths[point[1]]
@@ -96,7 +97,7 @@ class Scopes:
 def own_modules() -> dict[str, types.ModuleType]:
     """Returns the user's modules that this process has imported."""
     list(modules.variables())  # finds those that were imported since the last save
-    return {name: sys.modules[name] for name in sorted(reflection.own_modules) if name in sys.modules}
+    return {name: sys.modules[name] for name in sorted(user_code.own_modules) if name in sys.modules}
 
 
 def from_frames(namespace: dict[str, Any], frames: Sequence[types.FrameType] = (),

@@ -10,6 +10,7 @@ import pickle
 from typing import Any
 
 from reitos.autosave.continuing.comparing import fields, kinds
+from reitos.state.common import user_code
 from reitos.state.common.reflection import is_ndarray, slots_of
 
 BYTES_MAX = 1 << 20  # serialized for one value
@@ -35,7 +36,7 @@ class _SamplePickler(pickle.Pickler):
         kind = type(value)
         if self.objects > OBJECTS_MAX:
             raise ValueError("too many objects")
-        if kinds.is_own(kind) and kind.__base__ is object and not slots_of(kind):
+        if user_code.is_own(kind) and kind.__base__ is object and not slots_of(kind):
             return tuple, (kind.__module__, kind.__qualname__, fields.attributes(value))
         if is_ndarray(value) and value.dtype.isbuiltin and value.nbytes < BYTES_MAX:
             return tuple, (value.dtype.char, value.shape, value.tobytes())

@@ -58,8 +58,8 @@ from reitos.resources import resource_requests
 from reitos.state.common import continue_options, generated_code, names
 from reitos.state.common.continue_options import AS_SAVED, CHANGED_CODE, CHANGED_MODULES
 from reitos.state.common.host import Host
-from reitos.state.common.reflection import MAIN_MODULES
 from reitos.state.common.restored import abridged
+from reitos.state.common.user_code import MAIN_MODULES
 from reitos.state.frames import NotResumable
 from reitos.state.frames.definitions import LAMBDA
 from reitos.state.frames.frame_reader import SavedFunction

@@ -15,7 +15,7 @@ import types
 from dataclasses import dataclass
 from typing import Any
 
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import own_modules
 
 SETTER = re.compile(r"set_\w+|setNumThreads|setrlimit|setrecursionlimit|use|switch_backend|filterwarnings"
                     r"|use_deterministic_algorithms|enable_\w+_sdp|seterr")

@@ -25,7 +25,7 @@ from reitos.autosave.continuing.corrections.draft import Draft
 from reitos.autosave.continuing.corrections.revision import Name, Revision
 from reitos.autosave.continuing.corrections.running_loops import SavedFrame
 from reitos.autosave.frames.call_stack import SUSPENDS
-from reitos.state.common.reflection import MAIN_MODULES
+from reitos.state.common.user_code import MAIN_MODULES
 
 # Methods that Python, Lightning, Trainer or Keras call in a set-up, although no line of the user names them.
 BUILDERS = re.compile(r"__(init|post_init|new|len)__|setup|prepare_data|build|configure_\w+|\w+_dataloader"

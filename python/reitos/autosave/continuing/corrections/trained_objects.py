@@ -13,7 +13,7 @@ from typing import Any
 
 from reitos.analysis.names import codes, own_accesses
 from reitos.autosave.continuing.comparing import kinds
-from reitos.state.common import reach
+from reitos.state.common import reach, user_code
 
 OBJECTS_MAX = 20_000  # for each variable
 PARTS_MAX = 500  # of each object
@@ -21,7 +21,7 @@ PARTS_MAX = 500  # of each object
 
 def _parts_of(value: Any, follows_code: bool) -> list[Any]:
     if type(value) is types.FunctionType:
-        if not follows_code or not kinds.is_own(value):
+        if not follows_code or not user_code.is_own(value):
             return [value.__closure__]
         names = {name for code in codes(value.__code__) for name in own_accesses(code)[0]}
         return [value.__closure__, *map(value.__globals__.get, sorted(names))]
@@ -45,4 +45,4 @@ def weights_among(objects: dict[int, object]) -> set[int]:
 
 
 def own_instances_among(objects: dict[int, object]) -> set[int]:
-    return {key for key, value in objects.items() if kinds.is_own(type(value))}
+    return {key for key, value in objects.items() if user_code.is_own(type(value))}

@@ -27,12 +27,12 @@ from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import Function
 from reitos.patches import import_hooks, patching
 from reitos.state.common import native_writes
+from reitos.state.common.user_code import Owner, owner_of_file
 from reitos.wording.messages import message
 
 # The wrappers in these modules make calls for the program.
 FOR_PROGRAM = (__name__, calls.__name__, file_calls.__name__, native_writes.__name__, "reitos.patches.",
                "reitos.state.adapters.")
-STANDARD = os.path.dirname(os.__file__) + os.sep, "<frozen "
 LIBRARIES = "sqlite3", "h5py._hl.files", "cv2"  # those that announce no writes to native_writes.py
 READERS = posix.stat, posix.lstat, posix.access, posix.listdir, posix.scandir
 REMOVES = re.compile(r"\b(rm|rmdir|unlink)\b")
@@ -45,14 +45,10 @@ def _is_engine(frame: FrameType | None) -> bool:
         if module.startswith("reitos."):
             if not module.startswith(FOR_PROGRAM):
                 return True
-        elif not _is_standard(frame.f_code.co_filename):
+        elif owner_of_file(frame.f_code.co_filename) is not Owner.PYTHON:
             return False
         frame = frame.f_back
     return False
-
-
-def _is_standard(file: str) -> bool:
-    return file.startswith(STANDARD) and "-packages/" not in file
 
 
 class OutputsCommand(Command):

@@ -37,7 +37,7 @@ from reitos.autosave.records.fork_point import ForkPoint
 from reitos.autosave.saving.running_cell import VARIABLE, RunningCell
 from reitos.autosave.walk import graph
 from reitos.state.common import file_prefix, native_files
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import own_modules
 from reitos.state.daemon.channel import close_all, memory_file
 from reitos.state.objects import open_files
 from reitos.state.objects.open_files import Content

@@ -17,7 +17,8 @@ from typing import Any
 
 from reitos.autosave.continuing.forking.moves import Moves, may_be_path
 from reitos.autosave.files import events
-from reitos.state.common.reflection import class_name, is_a, own_modules
+from reitos.state.common.reflection import class_name, is_a
+from reitos.state.common.user_code import is_own
 
 ATOMS = frozenset({type(None), bool, int, float, complex, bytes})
 
@@ -103,7 +104,7 @@ class HeldPaths:
             with contextlib.suppress(ValueError):  # it is empty
                 holder.cell_contents = self._visit(holder.cell_contents)
         elif type(holder) is types.FunctionType:
-            if holder.__module__ in ("__main__", *own_modules):
+            if is_own(holder):
                 self._visit(holder.__closure__)
         elif type(holder) is types.MethodType:
             self._visit(holder.__self__)

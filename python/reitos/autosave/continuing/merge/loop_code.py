@@ -12,6 +12,7 @@ from typing import Any
 
 from reitos.analysis.names import GLOBAL_STORES, codes, instructions
 from reitos.autosave.continuing.comparing import kinds, traces
+from reitos.state.common import user_code
 from reitos.state.common.host import Host
 from reitos.state.common.reflection import DICT, is_a
 from reitos.state.frames import definitions
@@ -177,7 +178,7 @@ class LoopCode:
         """
         if name not in self.created:
             return False
-        if kinds.is_own(type(value)) and not kinds.is_settings(value):
+        if user_code.is_own(type(value)) and not kinds.is_settings(value):
             if name in self.operated_on or traces.find(value):
                 return True
         return kinds.holds_weights(value)

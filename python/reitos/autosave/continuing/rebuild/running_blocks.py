@@ -13,8 +13,8 @@ from typing import Any
 
 from reitos.autosave.walk.graph import Instance, is_made
 from reitos.autosave.walk.pairs import is_library_class
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
-from reitos.state.objects.reachable import is_users
 
 
 def list_held(saved_exit: Any, live_exit: Any) -> Iterator[tuple[Any, Any, str]]:
@@ -30,7 +30,7 @@ def list_held(saved_exit: Any, live_exit: Any) -> Iterator[tuple[Any, Any, str]]
     frame = getattr(live.gen, "gi_frame", None)
     if generator is None or not is_made(generator, "suspended") or frame is None:
         return
-    if is_users(str(frame.f_globals.get("__name__"))):
+    if is_own_module(frame.f_globals.get("__name__")):
         variables = frame_reader.read_variables(frame)
         for name, value in {**generator.state[0], **dict(generator.args[4:])}.items():
             if name in variables:

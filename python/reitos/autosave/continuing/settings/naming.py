@@ -13,6 +13,7 @@ from reitos.autosave.continuing.comparing.fields import Place
 from reitos.autosave.continuing.comparing.scopes import Frame
 from reitos.autosave.continuing.settings import libraries, own_code
 from reitos.autosave.continuing.settings.libraries import Role
+from reitos.state.common import user_code
 from reitos.state.common.reflection import MRO
 
 # Configurations, partials and methods keep in these fields what their users reach directly.
@@ -37,7 +38,7 @@ def is_library_field(place: Place) -> bool:
     kind: Any = type(place.holder)
     if not name.startswith("_") or name in own_code.attributes_assigned_by(kind):
         return False
-    bases = [base for base in MRO(kind) if not kinds.is_own(base)]
+    bases = [base for base in MRO(kind) if not user_code.is_own(base)]
     return not PLAIN_BASES.issuperset(map(kinds.package_of, bases))
 
 

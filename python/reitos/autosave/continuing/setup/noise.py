@@ -27,6 +27,7 @@ from typing import Any
 from reitos import random_generators
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
+from reitos.state.common.user_code import is_users_frame
 
 Readings = dict[str, collections.deque[int]]  # nanoseconds, by clock and site
 
@@ -47,7 +48,7 @@ def _site() -> str:
     while frame.f_back is not None and frame.f_globals.get("__name__") in INTERMEDIARIES:
         frame = frame.f_back
     code = frame.f_code
-    if "/lib/python" in code.co_filename:  # it is not edited
+    if not is_users_frame(frame):  # it is not edited
         return f"{code.co_filename}:{frame.f_lineno}"
     line = linecache.getline(code.co_filename, frame.f_lineno or 0)
     return f"{code.co_name}:{line.partition('=')[0].strip()}"  # an assignment stays the same site if edited

@@ -29,8 +29,8 @@ from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records import history
 from reitos.autosave.saving.timeline.execution import key_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
-from reitos.state.common.reflection import own_modules
 from reitos.state.common.restored import abridged
+from reitos.state.common.user_code import own_modules
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message
 

@@ -20,7 +20,7 @@ from typing import Any
 from reitos.autosave.continuing.merge.doubts import shown
 from reitos.autosave.continuing.merge.statements import Path, read_paths, variables_in
 from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.wording.messages import message
 
 SETTER = re.compile(r"(.*\.)?((set|use|enable|disable)\w*|\w*(seed\w*|[cC]onfig(ure)?|_limits?)|rc|chdir|umask"
@@ -45,7 +45,7 @@ def _is_library(value: Any) -> bool:
     if inspect.ismodule(value):
         return value.__name__ not in own_modules
     if inspect.isroutine(value) or inspect.isclass(value):
-        return getattr(value, "__module__", None) not in {"__main__", *own_modules}
+        return not is_own_module(getattr(value, "__module__", None))
     return (type(value).__module__, type(value).__name__) in OPTION_HOLDERS
 
 

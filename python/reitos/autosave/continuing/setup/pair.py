@@ -10,7 +10,6 @@ import contextlib
 import os
 import re
 import shutil
-import sys
 import tempfile
 
 from reitos.autosave.continuing.setup import effects, job
@@ -18,6 +17,7 @@ from reitos.autosave.continuing.setup.job import Job, Outcome
 from reitos.autosave.continuing.setup.program import CellProgram, SetUpFailed
 from reitos.scratch.process import NO_GPU, ScratchProcess, scratch_environment
 from reitos.scratch.supervisor import Ending, Limits
+from reitos.state.common.user_code import Owner, owner_of_module
 from reitos.state.process import environment
 from reitos.wording.messages import from_record, has_code, message
 
@@ -41,7 +41,7 @@ def choose_preload(changed_variables: list[str], has_free_gpus: bool) -> list[st
         names = ["numpy", "torch"]
     elif not any(map(THEIR_VARIABLES.match, changed)):
         names += CONFIGURED
-    return [name for name in names if "-packages/" in str(getattr(sys.modules.get(name), "__file__", ""))]
+    return [name for name in names if owner_of_module(name) is Owner.LIBRARY]
 
 
 def read_hash_seed() -> str:

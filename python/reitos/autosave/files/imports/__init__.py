@@ -14,24 +14,23 @@ from collections.abc import Callable, Iterator
 from importlib.machinery import ModuleSpec, SourceFileLoader, SourcelessFileLoader
 from types import ModuleType
 
-from reitos.autosave.files.module_files import is_users_code
 from reitos.patches import import_hooks
 from reitos.random_generators import GENERATORS
-from reitos.state.common import native_files
+from reitos.state.common import native_files, user_code
 from reitos.state.common.errors import capture_setting
-from reitos.state.process import modules, repeated_imports
+from reitos.state.process import repeated_imports
 
 
 def is_users(spec: ModuleSpec) -> bool:
     """Returns whether a module is Python code that belongs to no installed package."""
     if not isinstance(spec.loader, (SourceFileLoader, SourcelessFileLoader)) or not spec.origin:
         return False
-    if spec.name.partition(".")[0] == "reitos" or not is_users_code(spec.origin):
+    if not user_code.is_users_file(spec.origin):
         return False
     root = os.path.dirname(spec.origin)
     for _ in range(spec.name.count(".") + (spec.submodule_search_locations is not None)):
         root = os.path.dirname(root)
-    return not modules.is_installed(root)
+    return not user_code.is_installed(root)
 
 
 def _is_diverted(name: str) -> bool:

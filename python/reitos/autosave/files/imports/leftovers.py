@@ -27,7 +27,7 @@ from typing import Any
 from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_below, is_result
 from reitos.autosave.files.imports.view import View, delete
-from reitos.state.common import held_files, reach
+from reitos.state.common import held_files, reach, user_code
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.process import modules, repeated_imports
 
@@ -149,7 +149,7 @@ class Leftovers:
     def settle(self) -> None:
         """Raises OSError."""
         for module in self._imported:
-            self._is_restored &= modules.beside(vars(module).get("__name__", ""))
+            self._is_restored &= user_code.is_beside(vars(module).get("__name__", ""))
         self._is_edited = bool(self.edited())
         self._names = names_in(self._imported)
         self._in_use = [self._view.shown(path) for _, path, _ in events.file_descriptors()]

@@ -11,11 +11,11 @@ import re
 import sys
 from dataclasses import dataclass
 
-from reitos.autosave.files import module_files
 from reitos.autosave.files.checks import outputs
 from reitos.autosave.files.inputs.sites import SET_UP, Site
 from reitos.state.common import fingerprints, ignored_paths
 from reitos.state.common.fingerprints import Fingerprint, Match
+from reitos.state.common.user_code import PYTHON_FOLDER, REITOS_FOLDER
 from reitos.state.process import credentials, secret_files
 
 SETTINGS_NAME = re.compile(r"\.(ya?ml|json[c5]?|toml|ini|cfg|conf|gin|properties|env)$|/\.env\.[^/]+$", re.I)
@@ -44,7 +44,7 @@ class FolderState:
 def is_input_folder(path: str) -> bool:
     """Returns False for the folders of the system, of Python, of caches and of temporary files."""
     inside = os.path.join(path, "")
-    if inside.startswith(module_files.NOT_USERS_CODE) or NOT_INPUT.search(inside):
+    if inside.startswith((PYTHON_FOLDER, REITOS_FOLDER)) or NOT_INPUT.search(inside):
         return False
     if not outputs.is_below(path, os.getcwd()) or os.getcwd() == os.sep:
         if ignored_paths.SYSTEM.match(path) or inside.startswith(("/var/run/", sys.prefix + os.sep)):

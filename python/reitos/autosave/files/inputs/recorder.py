@@ -29,7 +29,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from reitos import _state
-from reitos.autosave.files import databases, module_files
+from reitos.autosave.files import databases
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.files.checks.state_files import Lookups
 from reitos.autosave.files.inputs import file_states, variable_reads
@@ -43,6 +43,7 @@ from reitos.resources import job_values
 from reitos.state.common import audit_events, ignored_paths, native_writes
 from reitos.state.common.audit_events import Use
 from reitos.state.common.fingerprints import MISSING
+from reitos.state.common.user_code import is_users_file
 from reitos.state.process import environment
 
 ENTRIES_MAX = 250_000
@@ -260,7 +261,7 @@ class Recorder:
                 self.unaudited.expect_worker(sys._getframe())
             elif event == "builtins.input":
                 self._notify(Use.PROMPT, "")
-            elif event == "exec" and module_files.is_users_code(arguments[0].co_filename):
+            elif event == "exec" and is_users_file(arguments[0].co_filename):
                 self._notify(Use.RUN, arguments[0].co_filename)
             elif event in audit_events.EVENTS and (caller := sys._getframe().f_back):
                 for use, path in audit_events.uses_of(event, arguments):

@@ -16,10 +16,10 @@ import types
 from collections.abc import Iterator
 from typing import Any, Protocol
 
-from reitos.autosave.files import module_files
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.resources import job_values
+from reitos.state.common.user_code import MAIN_MODULES, is_users_frame
 
 # These read a variable because their caller has named it.
 MEDIATORS = {"os", "collections", "_collections_abc", "posixpath", "string", "re", "configparser"}
@@ -49,13 +49,9 @@ def package_of(frame: types.FrameType) -> str:
 
 
 def _is_users(frame: types.FrameType) -> bool:
+    """Returns whether a frame is the program's, which may itself be installed, as with `python -m`."""
     package = package_of(frame)
-    if package == "__main__" or package in own_packages:
-        return True
-    path = frame.f_globals.get("__file__")
-    if package == "reitos" or not isinstance(path, str):
-        return False
-    return module_files.is_users_code(path)
+    return package in MAIN_MODULES or package in own_packages or is_users_frame(frame)
 
 
 def _find_reader(frame: types.FrameType | None) -> types.FrameType | None:

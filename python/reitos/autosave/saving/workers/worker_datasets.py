@@ -81,6 +81,7 @@ def _has_attributes(value: object) -> bool:
 
 
 def _is_users(module: object) -> bool:
+    """Like user_code.is_users_module(), which a spawned worker may be unable to import."""
     if module in ("__main__", "__mp_main__"):
         return True
     file = getattr(sys.modules.get(str(module)), "__dict__", {}).get("__file__")
@@ -307,8 +308,8 @@ class InWorker:
 
     def __init__(self, function: Callable[..., Any], argument: object) -> None:
         import reitos
-        from reitos.state.process import modules
-        self._function, self._arguments = function, (argument, [*reitos.__path__], modules.start.path)
+        from reitos.state.common.user_code import library_folders
+        self._function, self._arguments = function, (argument, [*reitos.__path__], library_folders)
 
     def __call__(self) -> Any:
         return self._function(*self._arguments)

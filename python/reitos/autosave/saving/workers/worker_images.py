@@ -12,11 +12,12 @@ from typing import Any, NamedTuple
 from reitos import _state
 from reitos.autosave import NotResumable
 from reitos.autosave.walk import graph, loading
-from reitos.state.common import continue_options
-from reitos.state.common.reflection import MAIN_MODULES, is_a, own_modules
+from reitos.state.common import continue_options, user_code
+from reitos.state.common.reflection import is_a
 from reitos.state.common.restored import Report, missing_of
+from reitos.state.common.user_code import MAIN_MODULES, own_modules
 from reitos.state.objects import findings, gaps, placeholders
-from reitos.state.process import modules, secret_values
+from reitos.state.process import secret_values
 from reitos.wording.messages import message
 from reitos.wording.stored_reasons import PART_PREFIX
 
@@ -44,10 +45,10 @@ def find_namespace() -> dict[str, Any]:
 
 def find_own_modules(library_folders: set[str]) -> None:
     """Notes which modules are the user's. `library_folders` is sys.path as the parent had it at its start."""
-    modules.start.path = library_folders
+    user_code.library_folders = library_folders
     if find_namespace().get("__name__") == SPAWNED_MAIN:
         own_modules.add(SPAWNED_MAIN)
-    own_modules.update(name for name in list(sys.modules) if modules.beside(name))
+    own_modules.update(name for name in list(sys.modules) if user_code.is_beside(name))
 
 
 def _may_have_state(gap: findings.Gap) -> bool:

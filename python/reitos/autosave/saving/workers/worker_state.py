@@ -25,7 +25,8 @@ from reitos.autosave import NotResumable
 from reitos.autosave.saving.workers import worker_images, worker_registry
 from reitos.autosave.saving.workers.worker_link import DONE, FAILED
 from reitos.state.common.errors import Unsaveable
-from reitos.state.common.reflection import class_name, find, is_a, own_modules, python_class
+from reitos.state.common.reflection import class_name, find, is_a, python_class
+from reitos.state.common.user_code import own_modules
 from reitos.state.frames import frame_reader, liveness
 from reitos.state.frames.code_map import slot_names
 from reitos.state.frames.syntax import BEFORE, FIRST_PART, NEXT_ITEM, number_of

@@ -25,10 +25,9 @@ from reitos.autosave.saving.workers import worker_datasets, worker_link, worker_
 from reitos.autosave.saving.workers.worker_pipes import Unread
 from reitos.autosave.saving.workers.worker_registry import Worker
 from reitos.patches import import_hooks
-from reitos.state.common import waiting
+from reitos.state.common import user_code, waiting
 from reitos.state.common.timers import timers
 from reitos.state.objects import open_files
-from reitos.state.process import modules
 from reitos.state.process.moved_folder import after_arrival
 from reitos.state.pytorch import worker_random
 from reitos.wording.messages import from_record, message
@@ -172,7 +171,7 @@ def capture() -> SavedWorkers | None:
         _require_reachable(worker)
     sharing = [worker for worker in everyone if not worker.is_active and worker.uses_shared_memory()]
     with waiting.budget(), _holding(sharing, timers.busy_thread_s) as (held, unread):
-        request = {"library_folders": modules.start.path}
+        request = {"library_folders": user_code.library_folders}
         states = _ask(dict.fromkeys(held, request), worker_link.STATE, timers.batch_s)
     other_writers.worker_logs = {path for state in states.values() for path in state["logs"]}
     if open_files.saved is not None:  # so that the undo returns the workers' logs to the savepoint
@@ -215,7 +214,7 @@ def load(saved: SavedWorkers | None) -> list[str]:
     if not paired:
         return []
     with waiting.budget(), _holding(list(paired), timers.import_s) as (held, unread):
-        requests = {worker: {"library_folders": modules.start.path, "state": state}
+        requests = {worker: {"library_folders": user_code.library_folders, "state": state}
                     for worker, state in paired.items()}
         gaps = _ask(requests, worker_link.STATE, 2 * timers.import_s)
         _replace_replies(held, unread, saved["unread"])

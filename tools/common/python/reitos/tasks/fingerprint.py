@@ -71,7 +71,11 @@ def library_folders() -> tuple[str, ...]:
 
 
 def is_user_module(name: object) -> bool:
-    """Whether a module is the notebook or a local file, whose content no package version stands for."""
+    """Whether a module is the notebook or a local file, whose content no package version stands for.
+
+    This is not user_code.is_users_module(). It must agree with the audit log, which omits the reads in
+    library_folders(), and it runs in workers that do not load reitos.state.
+    """
     module = sys.modules.get(str(name))
     if module is None or name in ("__main__", "__mp_main__"):
         return name is not None

@@ -74,6 +74,7 @@ class UserCode:
             path = os.path.abspath(filename)
         except FileNotFoundError:  # the working directory was removed
             path = filename
+        # The tracer runs without reitos.state, and its options change the answer, so user_code.py is no use.
         installed = path.startswith(self.excluded) or "/site-packages/" in path or "/dist-packages/" in path
         if installed and not (self.included and (os.path.realpath(path) + "/").startswith(self.included)):
             return None

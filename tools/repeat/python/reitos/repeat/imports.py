@@ -21,7 +21,7 @@ from reitos.audit.cache import digest
 from reitos.audit.import_searches import find_spec_narrowly, narrow_metadata_searches
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
-from reitos.state.common.reflection import own_modules
+from reitos.state.common.user_code import own_modules
 from reitos.state.process import modules
 
 IMPORTS = Patch("importlib's FileFinder.find_spec, SourceFileLoader.get_code",

@@ -30,7 +30,8 @@ from reitos.autosave.frames.position import Position
 from reitos.state.common.image_layout import Contents
 from reitos.state.common.names import user_names
 from reitos.state.common.quiet_warnings import saving_quietly
-from reitos.state.common.reflection import class_name, own_modules
+from reitos.state.common.reflection import class_name
+from reitos.state.common.user_code import own_modules
 from reitos.state.objects import findings, placeholders
 from reitos.state.objects.built_in import libraries_held
 from reitos.state.process import ambient, modules
