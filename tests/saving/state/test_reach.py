@@ -74,4 +74,6 @@ def test_find_stops_at_barriers():
         variables = {"clean": shared, "open": [shared, [target]], "closed": [closed], "itself": target}
         assert reach.find(variables, {id(target)}) == dict.fromkeys(["open", "closed", "itself"], [id(target)])
         assert list(reach.find(variables, {id(target)}, lambda value: value is closed)) == ["open", "itself"]
+        reach.VISITS_MAX = 3
+        assert list(reach.find(variables, {id(target)})) == ["itself"]
     """)

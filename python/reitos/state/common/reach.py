@@ -24,7 +24,7 @@ from reitos.state.common.user_code import is_own
 
 Reader = Callable[[Any], Iterable[Any]]
 
-VISITS_MAX = 2_000_000  # objects in one call of find(), which then takes about a second
+VISITS_MAX = 2_000_000  # objects in one call of find(), which then takes a few seconds
 # By id(), because to hash a class may run its metaclass.
 ATOMS = frozenset(map(id, (type(None), bool, int, float, complex, str, bytes, types.CodeType, types.ModuleType,
                            types.FrameType)))
@@ -87,17 +87,17 @@ class Traversal:
 
     def __init__(self, parts_of: Reader | None = None, limit: float = math.inf) -> None:
         self._parts_of = parts_of or References()
-        self._limit = limit
+        self.limit = limit
         self.seen: dict[int, Any] = {}  # by id(); it keeps each object alive, so that no id() is used again
 
     @property
     def is_complete(self) -> bool:
         """Whether the limit has left nothing out."""
-        return len(self.seen) < self._limit
+        return len(self.seen) < self.limit
 
     def visit(self, *roots: object, depth: float = math.inf) -> Iterator[Any]:
         """Yields the roots, and what is at most `depth` references away from them, the nearest first."""
-        seen, limit = self.seen, self._limit
+        seen, limit = self.seen, self.limit
         new = {id(root): root for root in roots if id(root) not in seen}
         seen.update(new)
         level = list(new.values())
@@ -125,29 +125,34 @@ def find(variables: Mapping[str, object], targets: Collection[int],
     variables' own values are compared.
     """
     references = References()
-    clean: dict[int, object] = {}  # these lead to no target
-    visits_left = VISITS_MAX
+    stops_at: Callable[[Any], bool] | None = None
 
-    def search(root: object, stops_at: Callable[[Any], bool] | None) -> list[int]:
-        nonlocal visits_left
+    def parts_of(value: object) -> list[object]:
+        if id(value) in targets:
+            return []
+        if stops_at and python_class(type(value)) and stops_at(value):
+            return []
+        return references(value)
 
-        def parts_of(value: object) -> Iterable[object]:
-            if id(value) in targets or (stops_at and python_class(type(value)) and stops_at(value)):
-                return ()
-            return [part for part in references(value) if id(part) not in clean]
+    # What it has seen leads to no target, so the next variable need not search there.
+    traversal = Traversal(parts_of, VISITS_MAX)
 
-        traversal = Traversal(parts_of, visits_left)
-        reached = [id(value) for value in traversal.visit(root) if id(value) in targets]
-        visits_left -= len(traversal.seen)
-        if not reached and not stops_at:
-            clean.update(traversal.seen)
+    def search(root: object) -> list[int]:
+        visited = list(map(id, traversal.visit(root)))
+        reached = [key for key in visited if key in targets]
+        if reached or stops_at:
+            traversal.limit -= len(visited)
+            for key in visited:
+                del traversal.seen[key]
         return reached
 
     found = {}
     for name, value in variables.items():
-        reached = search(value, None)
+        stops_at = None
+        reached = search(value)
         if reached and is_barrier:
-            reached = search(value, is_barrier)
+            stops_at = is_barrier
+            reached = search(value)
         if reached:
             found[name] = reached
     return found
