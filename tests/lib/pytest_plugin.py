@@ -2,9 +2,10 @@
 
 import gc
 import os
+import re
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from cluster import Cluster
 from daemon import Daemon
 from failure_report import FailureReport
 from gpu_lab import GpuLab
+from in_memory.client import HOSTS, KERNEL, InMemory, MemoryServer
 from ledger import Ledger
 from long_cells import start_daemon
 from longest_first import LongestFirst
@@ -131,6 +133,31 @@ def cue_daemon() -> Iterator[Daemon]:
     """Starts a daemon whose kernels take savepoints only on the cues of autosave_cues.py."""
     with closing(start_daemon()) as started:
         yield started
+
+
+@pytest.fixture(scope="module")
+def memory_server():
+    with MemoryServer() as server:
+        yield server
+
+
+@pytest.fixture(params=HOSTS)
+def notebook_host(request):
+    return request.param
+
+
+@pytest.fixture
+def open_notebook(notebook_host, memory_server, request):
+    """A call with a class of LongCellNotebook opens one, in memory or in the test file's `daemon`."""
+    def open_as(kind):
+        if notebook_host == KERNEL:
+            notebook = kind(request.getfixturevalue("daemon"), re.sub(r"\W", "_", request.node.name))
+        else:
+            notebook = type(kind.__name__, (InMemory, kind), {})(memory_server)
+        return notebooks.enter_context(closing(notebook))
+
+    with ExitStack() as notebooks:
+        yield open_as
 
 
 @pytest.fixture

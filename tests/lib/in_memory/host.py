@@ -3,12 +3,13 @@
 import builtins
 import sys
 import types
+import uuid
 
 from IPython.core.interactiveshell import InteractiveShell
 from reitos import magics
 from reitos.kernel import current
-from reitos.kernel.cell_events import CellEnd, CellStart, SaveScheduler
-from reitos.kernel.keeper import Keeper
+from reitos.kernel.cell_events import CellEnd, CellStart
+from reitos.kernel.kernel import KernelKeeper
 from reitos.kernel.kernel_host import KernelHost
 from reitos.script.running.host import TimerThread
 from reitos.state.common.event_loop import MainThread
@@ -23,15 +24,14 @@ class MemoryHost(KernelHost):
     def __init__(self):
         config = Config(HistoryManager={"enabled": False})
         shell = InteractiveShell.instance(config=config, colors="nocolor", xmode="Plain")
-        super().__init__(types.SimpleNamespace(shell=shell, iopub_thread=None), MainThread())
+        shell._last_traceback = None  # as in ipykernel's shell
+        kernel = types.SimpleNamespace(get_parent=lambda channel: self.executing)
+        super().__init__(types.SimpleNamespace(shell=shell, kernel=kernel, iopub_thread=None), MainThread())
         self.timer = TimerThread()
         self.executing = {}
 
     def intercept_commands(self, run):
         return None
-
-    def request(self):
-        return self.executing
 
     def await_output(self, seconds):
         sys.stdout.flush()
@@ -46,69 +46,80 @@ class MemoryHost(KernelHost):
         self.show(notice)
 
 
-class Outcome:
-    """Ends cells in place of a kernel's CellOutcome and StatusFile, which also inform its clients."""
+class RecordingHost(MemoryHost):
+    """Keeps notices, tracebacks and results out of the standard streams, as a kernel does."""
 
-    def __init__(self, autosave):
-        self._autosave = autosave
+    def __init__(self):
+        super().__init__()
+        self.messages = []  # the type and content of each that a kernel would have published
+        self.ipython._showtraceback = self._on_traceback
+        self.ipython.displayhook.write_output_prompt = lambda: None
+        self.ipython.displayhook.write_format_data = self._on_result
 
-    def on_cell_start(self, info):
-        """Does nothing, because no client is offered an unfinished cell."""
+    def _on_traceback(self, kind, error, lines):
+        self.messages.append(("error", {"ename": kind.__name__, "evalue": str(error), "traceback": lines}))
 
-    def publish(self):
-        """Does nothing, because no shim reads the status."""
+    def _on_result(self, data, metadata=None):
+        self.messages.append(("execute_result", {"data": data}))
 
-    def end_cell(self, result):
-        autosave = self._autosave
-        if result.info is autosave.info:
-            autosave.before_cell_end(result)
-            if not result.success and not autosave.failure and autosave.running.execution.last_name:
-                autosave.savepoints.has_stopped_early = True
-        autosave.on_cell_end(result)
+    def show(self, notice):
+        self.messages.append(("display_data", notice.content()))
 
 
 class Shell:
     """Takes over this process. With `restores`, it starts from the store's last version, as after a crash."""
 
-    def __init__(self, store_path, restores):
-        host = self._host = MemoryHost()
+    def __init__(self, host, store_path, restores, log_fd):
+        self._host = host
         shell = host.ipython
         builtins.get_ipython = shell.get_ipython
         sys.path.insert(0, "")
-        keeper = self._keeper = current.keeper = Keeper(host, store_path, restores, sys.stderr.fileno())
-        keeper.shell = shell
+        keeper = self._keeper = current.keeper = KernelKeeper(host, store_path, restores, log_fd)
         autosave = keeper.autosave
-        autosave.follow_run_magic()
         secret_values.begin()
         ambient.begin()
         keeper.connect()
         if restores:
             keeper.recovery.restore(autosave.savepoints)
         keeper.cells.count = shell.execution_count
+        keeper.status_file.record_restore()
 
-        outcome = Outcome(autosave)
-        scheduler = SaveScheduler(host, host.loop, keeper.changes, keeper.cells, keeper.saver,
-                                  keeper.background, keeper.recovery, autosave.savepoints)
         start = CellStart(shell, host.loop, keeper.changes, keeper.cells, keeper.notices, keeper.recovery,
-                          autosave, keeper.final_save, outcome)
-        end = CellEnd(shell, host.loop, keeper.cells, keeper.notices, keeper.recovery, outcome, outcome,
-                      scheduler)
-        shell.events.register("pre_run_cell", start.on_pre_run_cell)
-        shell.events.register("post_run_cell", end.on_post_run_cell)
+                          autosave, keeper.final_save, keeper.outcome)
+        end = CellEnd(shell, host.loop, keeper.cells, keeper.notices, keeper.recovery, keeper.status_file,
+                      keeper.outcome, keeper.scheduler)
+        self._errors = []
+        shell.events.register("pre_run_cell", self._watched(start.on_pre_run_cell))
+        shell.events.register("post_run_cell", self._watched(end.on_post_run_cell))
         autosave.install()
         commands = magics.Commands(keeper, "", "")
         shell.register_magic_function(lambda line: commands(line), "line", "reitos")
 
+    def _watched(self, callback):
+        """Lets execute() fail with an error of the callback, which IPython would only print."""
+        def call(argument):
+            try:
+                callback(argument)
+            except Exception as error:
+                self._errors.append(error)
+                raise
+
+        return call
+
     def execute(self, code, cell_id, metadata):
-        """Runs and saves a cell. Returns whether it has succeeded."""
+        """Runs and saves a cell. Returns IPython's result. `cell_id` may be None."""
         keeper = self._keeper
         content = {"code": code, "store_history": True}
-        metadata = {**metadata, "cellId": cell_id}
-        self._host.executing = {"header": {"msg_id": cell_id}, "content": content, "metadata": metadata}
+        if cell_id:
+            metadata = {**metadata, "cellId": cell_id}
+        header = {"msg_id": uuid.uuid4().hex}
+        self._host.executing = {"header": header, "content": content, "metadata": metadata}
         keeper.autosave.on_request(content, metadata)
         keeper.cells.busy = True
         result = keeper.shell.run_cell(content["code"], store_history=True, cell_id=cell_id)
+        if self._errors:
+            raise self._errors[0]
         keeper.saver.save_due()
         assert keeper.flush(60)
         assert not keeper.store_error
-        return result.success
+        return result

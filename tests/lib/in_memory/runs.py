@@ -7,7 +7,7 @@
 
 This process holds the store, and has imported the engine. Each process of a run is a fork of it, and so starts
 at once. A script enters where `reitos run` does, and a notebook runs on host.py. The scratch processes of a
-set-up are the real ones.
+set-up run the real code in the real sandbox, and are forks of scratch_server.py.
 """
 
 import atexit
@@ -29,13 +29,16 @@ from reitos.script import command
 from reitos.script.common import preload
 from reitos.state.common.mark import Mark
 
-from in_memory.host import Shell
+from in_memory.host import MemoryHost, Shell
+from in_memory.scratch_server import ScratchServer
 from in_memory.store import NEVER_S, Store
 
 SCRIPT = "train.py"
 RUN_FILE = "train.py.resume"
 START = "from reitos.script.command import main; main()"
+PACKET_MAX = 1 << 17  # of a control socket
 
+scratch_server = ScratchServer()
 preload.import_for_start()
 preload.import_for_continuing()
 gc.freeze()  # so that a fork neither searches nor copies the engine's objects
@@ -104,6 +107,7 @@ class Run(contextlib.ExitStack):
             os.dup2(1, 2)
             sys.stdout.reconfigure(line_buffering=True)
             os.environ.update(REITOS_PROTECTION_CHECKS="off", IPYTHONDIR=str(self._data))
+            scratch_server.use()
             main(theirs)
             status = 0
         except BaseException:
@@ -115,21 +119,24 @@ class Run(contextlib.ExitStack):
     def _serve(self):
         """Answers the process until its control socket has a packet or is closed. Returns the packet."""
         while True:
-            ready = select.select([self._listener, *self._connections, self._control], [], [])[0][0]
+            sources = [*scratch_server.unattended(), self._listener, *self._connections, self._control]
+            ready = select.select(sources, [], [])[0][0]
             if ready is self._control:
                 with contextlib.suppress(ConnectionResetError):  # it has died before reading a request
-                    return ready.recv(16)
+                    return ready.recv(PACKET_MAX)
                 return b""
-            if ready is self._listener:
+            if ready in scratch_server.unattended():
+                scratch_server.start()
+            elif ready is self._listener:
                 self._connections.append(self.enter_context(ready.accept()[0]))
             elif not self._store.serve(ready):
                 self._connections.remove(ready)
 
     def _reap(self):
-        """Waits for the process, and returns whether it has succeeded."""
+        """Waits for the process, and returns its exit status, which is negative for a signal."""
         self._control.close()
         pid, self._pid = self._pid, 0
-        return os.waitpid(pid, 0)[1] == 0
+        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     def _kill(self):
         if self._pid:
@@ -163,7 +170,7 @@ class Script(Run):
 
         self._fork(main)
         self._serve()
-        return Result(self._reap(), self._output.read())
+        return Result(self._reap() == 0, self._output.read())
 
     def edit(self, old, new):
         text = (self.folder / SCRIPT).read_text()
@@ -178,38 +185,59 @@ class Script(Run):
         return self.run(REITOS_CONTINUE=answer)
 
 
-class Notebook(Run):
-    """The last of `cells` has the loop. After a kill, the next cell starts a new process."""
+class Kernel(Run):
+    """A run whose process executes cells. After a kill, the next cell starts a new process, which restores."""
 
-    def __init__(self, cells, fault="error", files=()):
-        super().__init__(fault, dict(files))
-        self.cells = list(cells)
-        self._later_cells = 0
+    def __init__(self, fault, files):
+        super().__init__(fault, files)
         self._start(restores=False)
-        for index in range(len(cells) - 1):
-            result = self.rerun(index)
-            assert result.has_succeeded, result.output
-        self._remove_fault(self.rerun(len(cells) - 1))
+
+    def _make_executor(self, restores):
+        """In a new process, returns the function that runs a cell there. JSON must take its result."""
+        raise NotImplementedError
 
     def _start(self, restores):
         def main(control):
             (self._data / "began").write_bytes(bytes(Mark.SIZE))
             os.environ["REITOS_BEGAN"] = str(self._data / "began")
-            shell = Shell(self._store_path, restores)
-            while request := control.recv(1 << 17):
-                control.send(b"ok" if shell.execute(*json.loads(request)) else b"error")
+            execute = self._make_executor(restores)
+            while request := control.recv(PACKET_MAX):
+                control.send(json.dumps(execute(*json.loads(request))).encode())
 
         self._fork(main)
 
-    def _execute(self, code, cell_id, metadata):
+    def _request(self, code, cell_id, metadata):
+        """Runs a cell. Returns the executor's result, or None if the process was killed, and the output."""
         if not self._pid:
             (self._data / "began").rename(self._data / "began.old")  # as the shim does
             self._start(restores=True)
         self._control.send(json.dumps([code, cell_id, metadata]).encode())
-        reply = self._serve()
-        if not reply:
-            self._reap()
-        return Result(reply == b"ok", self._output.read())
+        if reply := self._serve():
+            return json.loads(reply), self._output.read()
+        status, output = self._reap(), self._output.read()
+        assert status == -signal.SIGKILL, output
+        return None, output
+
+
+class Notebook(Kernel):
+    """The last of `cells` has the loop."""
+
+    def __init__(self, cells, fault="error", files=()):
+        super().__init__(fault, dict(files))
+        self.cells = list(cells)
+        self._later_cells = 0
+        for index in range(len(cells) - 1):
+            result = self.rerun(index)
+            assert result.has_succeeded, result.output
+        self._remove_fault(self.rerun(len(cells) - 1))
+
+    def _make_executor(self, restores):
+        shell = Shell(MemoryHost(), self._store_path, restores, sys.stderr.fileno())
+        return lambda *request: shell.execute(*request).success
+
+    def _execute(self, code, cell_id, metadata):
+        has_succeeded, output = self._request(code, cell_id, metadata)
+        return Result(bool(has_succeeded), output)
 
     def rerun(self, index):
         """Runs one of `cells`."""

@@ -72,6 +72,10 @@ class Store:
             self._send(connection, *reply)
         return True
 
+    def log(self, limit):
+        """Returns what the daemon's route `versions` does."""
+        return self._answer_log({"limit": limit})
+
     def _send(self, connection, message, result=None, state=None):
         files = [] if result is None else [channel.sealed_json(result)]
         if state is not None:
@@ -200,7 +204,7 @@ class Store:
         return self._assign("autosaves", query["name"], query.get("version"))
 
     def _answer_notebook(self, query):
-        return {"path": "notebook.ipynb"}
+        return {"path": "a.ipynb"}
 
     def _answer_mirror(self, query):
         return {}

@@ -7,7 +7,7 @@ import re
 import pytest
 from correction_programs import PROGRAMS, SETUP, corrected, faulty
 from daemon import VENV
-from jupyter_ws import Result
+from in_memory.client import KERNEL, MEMORY, USUAL_HOST, also_in_kernel, only_in_kernel
 from long_cells import CUES, LongCellNotebook, start_daemon
 
 CELL = """rate = 1
@@ -26,18 +26,14 @@ def daemon():
 
 
 @pytest.fixture
-def nb(daemon, request):
-    notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
+def nb(open_notebook):
+    notebook = open_notebook(LongCellNotebook)
     notebook.run(SETUP)
-    yield notebook
-    notebook.close()
+    return notebook
 
 
 def continue_with(nb, source, status="ok", option="", **metadata):
-    content = {"code": f"%reitos continue {option}", "silent": False, "store_history": True,
-               "user_expressions": {}, "allow_stdin": False}
-    request = nb.c.request("execute_request", content, metadata={"reitos_source": source, **metadata})
-    result = Result(nb.c.collect(request, 120))
+    result = nb.c.execute(f"%reitos continue {option}", 120, metadata={"reitos_source": source, **metadata})
     assert result.status == status, result.reply.get("evalue")
     return result
 
@@ -57,12 +53,18 @@ def in_plain_python(*sources):
     return repr(namespace["done"])
 
 
-PLACES = [(name, place) for name, (definitions, _) in PROGRAMS.items()
-          for place in (("cell", "later", "module") if definitions else ("cell",))]
+def case(name, place, host):
+    """One program runs in a real kernel in CI too, with its definitions in each place."""
+    is_quick = host == USUAL_HOST or name == "running_function_and_dead_locals"
+    return pytest.param(name, place, host, marks=() if is_quick else pytest.mark.extended)
+
+
+CASES = [case(name, place, host) for name, (definitions, _) in PROGRAMS.items()
+         for place in (("cell", "later", "module") if definitions else ("cell",)) for host in (MEMORY, KERNEL)]
 
 
 @pytest.mark.parametrize("kill", [False, True], ids=["raised", "killed"])
-@pytest.mark.parametrize(("name", "place"), PLACES)
+@pytest.mark.parametrize(("name", "place", "notebook_host"), CASES)
 def test_result_is_that_of_the_corrected_program(nb, name, place, kill):
     definitions, cell = PROGRAMS[name]
     expected = in_plain_python(SETUP, corrected(definitions), corrected(cell))
@@ -111,6 +113,7 @@ def test_kill_before_the_corrected_cell_has_saved(nb):
     assert nb.value("done") == repr(list(range(8)))
 
 
+@also_in_kernel
 def test_edits_to_lines_that_have_run_go_through_the_set_up(nb):
     nb.run("def load():\n    return 1\nclass Model:\n    def __init__(self):\n        self.size = 1")
     nb.run("load(); model = Model()\n" + CELL, "error")
@@ -139,6 +142,7 @@ def test_refusal_names_the_line_and_changes_nothing(nb, edited, reason):
     assert nb.value("done, helper()") == repr((list(range(8)), 2))
 
 
+@also_in_kernel
 def test_syntax_error_leaves_the_cell_unfinished(nb):
     nb.run(CELL, "error")
     assert continue_with(nb, FIXED + "print())", "error").reply["ename"] == "SyntaxError"
@@ -154,6 +158,7 @@ def test_large_local_that_was_left_out_is_named(nb):
     assert "line 5 of train() reads data, which the savepoint lacks" in error
 
 
+@also_in_kernel
 def test_dead_credential_is_not_saved(nb):
     nb.run("def train():\n    api_token = 'x7Qp' + 'Lm92ZkRt4VbN8sYw'[::1]\n    for i in range(5):\n"
            "        save_if(i == 1)\n    1 / 0")
@@ -170,6 +175,7 @@ def save_notebook(nb, source, time=None):
     os.utime(path, time and (time, time))
 
 
+@also_in_kernel
 def test_cell_comes_from_the_notebook_if_that_was_saved_since(nb):
     cell = CELL.replace("save_if(i == 2)", "save_if(i in (2, 6), i)").replace("range(8)", "range(10)")
     nb.run(cell, "error", cell_id="train")
@@ -193,6 +199,7 @@ def test_automatic_continuing_ignores_an_edited_cell(nb):
     assert result.reply["evalue"] == "late"
 
 
+@also_in_kernel
 def test_script_under_run_is_corrected(nb):
     script = nb.folder / "train.py"
     text = f"{CUES}\ndef main():\n    done = []\n" + "".join(f"    {line}\n" for line in CELL.splitlines())
@@ -316,6 +323,7 @@ def test_default_that_is_a_list_takes_its_edit_in_a_module(nb, kill):
     assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
 
 
+@only_in_kernel
 def test_what_an_edit_adds_to_a_module_stays_after_continuing_and_checkout(nb):
     module = nb.folder / "parts.py"
     module.write_text("calls = 0\nclass Scale:\n    first = 1\ndef score(x): return x\n")
@@ -407,6 +415,7 @@ def test_cell_without_its_id_is_found_by_its_text(nb):
 
 
 @pytest.mark.parametrize("magic", ["%%time", "%run"])
+@only_in_kernel
 def test_set_up_runs_again_under_a_magic(nb, magic):
     def cell(code):
         if magic == "%run":

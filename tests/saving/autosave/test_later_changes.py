@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
+from in_memory.client import also_in_kernel, only_in_kernel
 from long_cells import LongCellNotebook, start_daemon
 from version_history import collect_garbage
 from waiting import wait_until
@@ -72,17 +73,18 @@ class Repair(LongCellNotebook):
 
 
 @pytest.fixture
-def nb(daemon, request):
-    notebook = Repair(daemon, re.sub(r"\W", "_", request.node.name))
+def nb(open_notebook, memory_server):
+    Path(memory_server.site, "shared_state.py").write_text(LIBRARY)
+    notebook = open_notebook(Repair)
     notebook.run("import os\ndone, rate = [], 1" + TOYS)
-    yield notebook
-    notebook.close()
+    return notebook
 
 
 both_endings = pytest.mark.parametrize("ending", [FAILS, DIES], ids=["error", "crash"])
 
 
 @both_endings
+@also_in_kernel
 def test_what_only_later_cells_changed_is_kept(nb, ending):
     nb.run("state, spare = {'step': 0, 'scale': 1, 'old': 0}, [1]\nrng = random.Random(1); random.seed(2)")
     nb.stop("size = 1\nfor i in range(9):\n    x = i; state['step'] += 1\n"
@@ -163,6 +165,7 @@ def test_accepting_after_an_evaluation_leaves_the_progress_as_saved(nb, ending):
     assert nb.value("done, optimizer.steps, total") == str(([2] * 9, 9, 9))
 
 
+@also_in_kernel
 def test_a_rerun_may_change_but_not_replace_what_was_trained(nb):
     nb.run("optimizer = Optimizer(1)")
     nb.stop("for i in range(9):\n    optimizer.step(); END")
@@ -207,6 +210,7 @@ def test_values_that_the_set_up_has_used_apply_once_accepted(nb):
 
 
 @both_endings
+@also_in_kernel
 def test_as_saved_and_undo(nb, ending):
     nb.stop("for i in range(9):\n    done.append(rate); END", ending)
     nb.run("rate, analysis = 2, 'kept'")
@@ -302,6 +306,7 @@ def test_modules_of_the_notebook_and_objects_of_its_classes(nb):
 
 
 @pytest.mark.parametrize("crashes", [False, True])
+@only_in_kernel
 def test_open_shows_and_changes_local_variables(nb, crashes):
     nb.run("def train(lr):\n    optimizer = Optimizer(lr)\n    for i in range(9):\n"
            f"        optimizer.step(); done.append(lr); save_if(i == 3); save_if(i == 5, 'next'); {FAILS}\n"
@@ -330,6 +335,7 @@ def test_a_snapshot_keeps_later_changes(nb):
     assert nb.value("done, rate, analysis") == str(([1] * 4, 2, "kept"))
 
 
+@only_in_kernel
 def test_changes_survive_automatic_continuing(nb):
     nb.run("optimizer = Optimizer(1)")
     nb.stop("for i in range(9):\n    END\n    optimizer.step(); done.append(rate); kill_if(i == 7)")
@@ -388,6 +394,7 @@ def test_changes_that_cannot_be_saved_are_not_dropped(nb):
         ([1] * 4 + [2] * 5, True, 36))
 
 
+@only_in_kernel
 def test_a_restarted_kernel_keeps_what_the_loop_has_not_changed(nb):
     nb.run("data = [1]")
     nb.stop("for i in range(9):\n    done.append(rate + data[0]); END", DIES)
@@ -422,6 +429,7 @@ def test_the_variable_of_a_scratch_loop_is_no_setting(nb):
     assert nb.value("done") == str([2] * 9)
 
 
+@only_in_kernel
 def test_a_failed_save_does_not_turn_the_loops_changes_into_later_ones(nb):
     nb.run("""late = []
 def fail_next_save():
@@ -454,6 +462,7 @@ def test_change_in_place_that_cannot_reach_a_holder_is_named(nb):
     assert nb.value("list(box[0]), box[0] is queue, list(numbers)") == "([1, 2], True, [1, 2])"
 
 
+@only_in_kernel
 def test_cells_run_again_if_their_change_to_an_opened_object_cannot_be_located(nb):
     nb.run("optimizer = Optimizer(1); optimizer.data = bytearray(70 << 20)")
     nb.stop("for i in range(8):\n    optimizer.step(); END")
@@ -465,6 +474,7 @@ def test_cells_run_again_if_their_change_to_an_opened_object_cannot_be_located(n
 
 
 @pytest.mark.parametrize("size", [10, 70 << 20], ids=["small", "too_large_to_compare"])
+@only_in_kernel
 def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     define = f"class Model:\n    def __init__(self):\n        self.steps, self.data = 0, bytearray({size})\n"
     nb.run(define + "class Holder: pass\nmodel, late = Model(), True")
@@ -486,6 +496,7 @@ def test_an_empty_attribute_dict_is_no_later_change(nb):
 
 
 @pytest.mark.parametrize("order", [1, -1], ids=["earlier first", "later first"])
+@only_in_kernel
 def test_result_of_another_continued_cell_is_a_later_change(nb, order):
     nb.run("other = []")
     for name in "done", "other":
@@ -524,6 +535,7 @@ def test_refused_cell_is_no_later_cell(nb):
     assert "later changes" not in nb.go_on()
 
 
+@only_in_kernel
 def test_files_return_after_the_corrected_cell_was_started_by_mistake(nb):
     cell = ("with open('log', 'w') as log:\n    for i in range(9):\n"
             "        print(i, file=log, flush=True); save_if(i == 3); assert i != 6")
@@ -578,6 +590,7 @@ def test_rows_that_were_taken_from_a_table_stop_the_run(nb):
 
 
 @both_endings
+@only_in_kernel
 def test_a_local_variable_that_cannot_be_saved_does_not_lose_the_others(nb, ending):
     nb.only_restore()
     nb.run("import socket\ndef train():\n    link, model, peer = socket.socket(), [], [socket.socket()]\n"
@@ -611,6 +624,7 @@ NET = "class Net:\n    def output(self): return 1"
     ("net.progress = trainer.progress", "trainer.label = 'second'"),
     ("alias = trainer", "alias.label = 'second'"),
 ], ids=["held", "shared", "alias"])
+@only_in_kernel
 def test_progress_that_is_stored_with_another_variable_is_no_later_change(nb, link, later):
     """A record that only refers to the objects of another variable is the same at every step."""
     nb.run(NET)

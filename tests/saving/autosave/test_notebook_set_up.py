@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from in_memory.client import also_in_kernel, only_in_kernel
 from long_cells import LongCellNotebook, start_daemon
 from waiting import wait_until
 
@@ -64,10 +65,8 @@ class EditedNotebook(LongCellNotebook):
 
 
 @pytest.fixture
-def nb(daemon, request):
-    notebook = EditedNotebook(daemon, re.sub(r"\W", "_", request.node.name))
-    yield notebook
-    notebook.close()
+def nb(open_notebook):
+    return open_notebook(EditedNotebook)
 
 
 @pytest.mark.parametrize("names, has_ids", [
@@ -75,6 +74,7 @@ def nb(daemon, request):
     pytest.param("settings", True, marks=extended),
     pytest.param("settings data model", False, marks=extended),
     pytest.param("", False, marks=extended)], ids=["all", "one", "without_ids", "none"])
+@also_in_kernel
 def test_an_edited_setting_applies_whichever_cells_have_run(nb, names, has_ids):
     nb.has_ids = has_ids
     nb.fail()
@@ -103,6 +103,7 @@ def test_a_setting_that_a_plan_has_written_takes_a_second_edit(nb):
     assert nb.value("last") == "'third'"
 
 
+@only_in_kernel
 def test_the_plan_lists_what_the_cells_of_a_restarted_kernel_have_reset(nb):
     nb.fail()
     savepoint = nb.autosaves()[0]["version"]
@@ -123,6 +124,7 @@ def test_a_second_edit_builds_on_the_first(nb):
     assert nb.value("optimizer.used, scaled(1)") == str(([10] * 4 + [20] * 4 + [200] * 4, 100))
 
 
+@only_in_kernel
 def test_an_accepted_edit_survives_automatic_continuing(nb):
     nb.fail()
     nb.edit("settings", "rate = 1", "rate = 2")
@@ -210,6 +212,7 @@ def test_a_new_cell_changes_a_value_that_the_unfinished_cell_sets(nb):
 
 
 @extended
+@only_in_kernel
 def test_an_edit_applies_after_a_restart(nb):
     nb.fail()
     nb.calm()
