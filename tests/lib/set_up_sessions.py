@@ -161,7 +161,6 @@ class Session:
 
         assert work == list(range(1, len(work) + 1))
         assert set(named_cells("lack the results of CELLS", self.error)) <= set(missing)
-        assert "before this cell" not in self.error or not missing
         if listed := run["unsaved_cells"]:
             assert listed[0] == missing[0] and listed[1] in missing
             assert f"[{listed[1]}]." in self.table

@@ -1,5 +1,6 @@
 """A training cell that is killed and continued ends with the weights of an undisturbed run, bit for bit."""
 
+import json
 import os
 import re
 
@@ -507,8 +508,10 @@ def train():
 
     nb.run("train_locals.schedule.base_lrs = [0.1]\n"
            "train_locals.loader = torch.utils.data.DataLoader(range(8), batch_size=4)")
-    shown = nb.shown(nb.run("%reitos continue", "error"))
-    assert "To change it" not in shown
+    plan = json.loads(nb.text("%reitos continue --dry-run --json").splitlines()[-1])
+    assert plan["changes"]
+    assert "scheduler-overwrites-rate" not in [line["note"].get("code") for line in plan["changes"]]
+    assert nb.run("%reitos continue", "error").reply["ename"] == "AssertionError"
     assert nb.value("seen[-1]") == "(0.1, 2)"
 
 
