@@ -223,7 +223,9 @@ def check_entries(entries: list[Entry]) -> Iterator[str]:
         spellings = [f'"{entry.code}"', f"'{entry.code}'", entry.macro]
         if "encoder" in entry.shown_by:  # it has the words, and no codes
             spellings = [json.dumps(entry.example)]
-        for program in entry.shown_by if not entry.code.startswith(COMPUTED_PREFIX) else ():
+        if entry.shown_by == ["retired"] or entry.code.startswith(COMPUTED_PREFIX):
+            continue
+        for program in entry.shown_by:
             if not any(spelling in sources.get(program, "") for spelling in spellings):
                 yield f"{entry.code}: the {program} does not show it"
 

@@ -26,6 +26,7 @@ from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording.losses import code_of
 
 FILE_BYTES = 65536  # as in src/server/gateway/dashboard/kernel_status.c
 MAX_VARIABLES = 20
@@ -177,7 +178,7 @@ class StatusFile:
                                  "savepoint": savepoint,
                                  "detail": running.describe()[:MAX_SOURCE_CHARACTERS]}
             if verdict := running.verdict:
-                status["running"]["protection"] = {"state": verdict.state, "code": verdict.code,
+                status["running"]["protection"] = {"state": verdict.state, "code": code_of(verdict.why),
                                                    "where": verdict.where[:MAX_CHARACTERS]}
             if cell and cell.long_interval.text:
                 status["running"]["long_interval"] = {"minutes": cell.long_interval.minutes,

@@ -580,7 +580,6 @@ TEXTS = {
     "persistent-workers-restart": "Persistent DataLoader workers restart at the next epoch, with new random seeds.",
     "place-at": "at {position}",
     "place-before-line": "before line {line}",
-    "place-earlier-run": "in an earlier run with the same code and packages, whose arguments and data may have differed",
     "plan": "To continue {place}, with these changes:",
     "plan-abridged": "  and {count} more, which --dry-run --json lists",
     "plan-applied": "Applied:",

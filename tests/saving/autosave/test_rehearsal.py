@@ -198,65 +198,12 @@ train(own.Model(), things.Loading("os.remove('kept'); open('log', 'w')"))""")
     assert not verdicts(cli.data)
 
 
-def find_place_of_check(cli, is_killed=False):
-    """Runs train.py until it has a verdict from a rehearsal, and returns where that was."""
-    def list_checked():
-        return [each["where"] for each in verdicts(cli.data) if each["state"] == "checked"]
-
-    (cli.work / "stop").unlink(missing_ok=True)
-    process = cli.start("run", "--resume", "train.py")
-    try:
-        wait_until(list_checked, "the verdict", scaled(900))
-        return list_checked()[0]
-    finally:
-        process.kill() if is_killed else (cli.work / "stop").touch()
-        print(process.communicate(timeout=scaled(120))[1])
-
-
-@pytest.fixture
-def passed(cli):
-    (cli.work / "own.py").write_text("class Model: pass\nclass Other: pass")
-    (cli.work / "train.py").write_text("import os, own, things\n"
-                                       f"value = getattr(own, os.environ.get('KIND', 'Model'))()\n{LOOP}")
-    assert "earlier run" not in find_place_of_check(cli)
-    return cli
-
-
-def test_a_script_that_has_passed_is_not_rehearsed_again(passed):
-    assert "earlier run" in find_place_of_check(passed)
-    assert (passed.data / "run/scripts.log").read_text().count("rehearsal of version") == 1
-
-
-def test_the_list_of_runs_says_that_it_was_an_earlier_run_that_passed(passed):
-    (passed.work / "stop").unlink()
-    process = passed.start("run", "--resume", "train.py", "--", "other")
-    try:
-        wait_until(lambda: "checked in earlier run" in passed("runs").out, "the verdict", scaled(60))
-        assert "arguments and data may have differed" in verdicts(passed.data)[0]["where"]
-    finally:
-        (passed.work / "stop").touch()
-        process.communicate(timeout=scaled(120))
-
-
-@pytest.mark.parametrize("change", ["script", "module", "package", "class", "damage"])
-def test_a_script_is_rehearsed_again_after_a_change(passed, change):
-    if change in ("script", "module"):
-        with open(passed.work / ("train.py" if change == "script" else "own.py"), "a") as file:
-            file.write("\nx = 1\n")
-    elif change == "package":
-        (passed.home / "site-packages/things-2.0.dist-info").mkdir()
-    elif change == "class":
-        passed.env["KIND"] = "Other"
-    else:
-        next(passed.data.glob("protection/passed-*")).write_text('{"format": 1, "passes": [')
-    assert "earlier run" not in find_place_of_check(passed)
-
-
-def test_a_savepoint_that_fails_to_load_withdraws_the_pass(passed):
-    assert "earlier run" in find_place_of_check(passed, is_killed=True)
-    (passed.home / "site-packages/things.py").write_text("raise ImportError")
-    passed.start("run", "--resume", "train.py").communicate(timeout=scaled(120))
-    assert not list(passed.data.glob("protection/passed-*"))
+def test_each_run_of_a_script_is_rehearsed(cli):
+    for _ in range(2):
+        (cli.work / "stop").unlink(missing_ok=True)
+        [verdict], _ = rehearse(cli, f"value = {{}}\n{LOOP}")
+        assert verdict["state"] == "checked"
+    assert (cli.data / "run/scripts.log").read_text().count("rehearsal of version") == 2
 
 
 @pytest.mark.parametrize("code", [
@@ -376,37 +323,3 @@ while goes_on:
     dist.broadcast(goes_on.fill_(things.goes_on()), 0)
 dist.destroy_process_group()""", (*command, "train.py"), count=2)
     assert [each["state"] for each in found] == ["checked"] * 2, found
-
-
-@pytest.mark.extended
-def test_a_rank_relies_only_on_its_own_pass_of_an_earlier_run(cli):
-    def list_checked():
-        return [each for each in verdicts(cli.data) if each["state"] == "checked"]
-
-    def count_skips():
-        (cli.work / "stop").unlink(missing_ok=True)
-        for file in cli.data.glob("protection/" + "?" * 16):  # the verdicts of the earlier job's ranks
-            file.unlink()
-        process = cli.start("run", "--resume", "--", ML_PYTHON, "-m", "torch.distributed.run", "--standalone",
-                            "--nproc-per-node=2", "train.py")
-        try:
-            wait_until(lambda: len(list_checked()) == 2, "both verdicts", scaled(900))
-            skips = sum("earlier run" in each["where"] for each in list_checked())
-        finally:
-            (cli.work / "stop").touch()
-            errors = process.communicate(timeout=scaled(120))[1]
-        assert process.returncode == 0, errors
-        return skips
-
-    (cli.work / "train.py").write_text("""import things, torch, torch.distributed as dist
-dist.init_process_group("gloo")
-goes_on = torch.ones(1)
-while goes_on:
-    dist.broadcast(goes_on.fill_(things.goes_on()), 0)
-dist.destroy_process_group()""")
-    assert count_skips() == 0
-    [file] = cli.data.glob("protection/passed-*")
-    record = json.loads(file.read_text())
-    record["passes"].popitem()
-    file.write_text(json.dumps(record))
-    assert count_skips() == 1

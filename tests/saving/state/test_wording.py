@@ -11,6 +11,7 @@ sys.path.insert(0, str(BUILD / "python"))
 
 import reitos.script  # noqa: F401 - the engine then loads without IPython, which this interpreter lacks
 from reitos.autosave import NotResumable
+from reitos.autosave.records.verdict import Verdict
 from reitos.autosave.saving.timeline import savepoints
 from reitos.state.common import stored_names
 from reitos.state.common.notices import Notice
@@ -103,3 +104,10 @@ def test_secrets_are_said_to_survive_a_crash_only_with_a_vault(has_vault, fate, 
     monkeypatch.setattr(secret_values, "_announced", set())
     warning = secret_values.take_warning()
     assert (warning.code, warning.fields["fate"].code) == ("secret-unsaved", fate)
+
+
+def test_a_stored_verdict_with_a_retired_code_keeps_its_words():
+    where = "in an earlier run with the same code and packages, whose arguments and data may have differed"
+    verdict = Verdict.from_record({"format": 1, "state": "checked", "why": {"text": ""}, "where": where,
+                                   "version": 0, "code": "place-earlier-run"})
+    assert verdict.is_protected and where in verdict.describe()

@@ -34,6 +34,14 @@ def test_an_entry_becomes_a_format_and_a_row(tree):
     assert "[COUNT] WHY: %reitos log | A crash. | Run it." in (tree / "docs/reference/messages.md").read_text()
 
 
+def test_a_retired_entry_keeps_only_its_row(tree):
+    (tree / ENTRY).write_text(FILES[ENTRY].replace('"kernel", "shim"', '"retired"'))
+    (tree / CALLER).write_text("")
+    subprocess.run([GATE, "--write"], cwd=tree, check=True)
+    assert "MSG_LOST" not in (tree / "src/common/base/messages.h").read_text()
+    assert "`lost`" in (tree / "docs/reference/messages.md").read_text()
+
+
 @pytest.mark.parametrize("path,old,new,problem", [
     (ENTRY, "A crash", "A kill", "messages.md: out of date"),
     (ENTRY, 'remedy = "Run it."', "", "'remedy'"),

@@ -27,9 +27,6 @@ export function Protection({ run }: { run: Run }): JSX.Element | null {
     return <><Badge tone="bad">not protected</Badge><small className="line">{run.protection?.code}</small></>;
   }
   if (!run.unfinished) return <Badge tone="warning">no savepoint yet</Badge>;
-  if (run.protection?.code === 'place-earlier-run') {
-    return <><Badge tone="good">protected</Badge><small className="line">checked in an earlier run</small></>;
-  }
   if (state === 'checked') return <Badge tone="good">protected</Badge>;
   return <Badge tone="neutral">saved, not checked</Badge>;
 }

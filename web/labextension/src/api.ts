@@ -102,7 +102,7 @@ export interface KernelStatus {
       can_continue: boolean;
       detail: string;
       savepoint?: { continued_from: number } | null;
-      protection?: { state: 'checked' | 'unchecked' | 'unprotected' | 'failed'; code: string | null; where: string };
+      protection?: { state: 'checked' | 'unchecked' | 'unprotected' | 'failed'; where: string };
       long_interval?: { minutes: number; detail: string };
     };
   } | null;

@@ -86,9 +86,6 @@ function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indica
     if (protection?.state === 'checked') {
       // A place without counters describes a line of code, which is too long for the bar.
       const place = protection.where.startsWith('at ') ? ` ${protection.where}` : '';
-      if (protection.code === 'place-earlier-run') {
-        return { tone: 'good', label: 'Protected: checked in an earlier run', detail };
-      }
       return { tone: 'good', label: `Protected: checked${place}`, detail };
     }
     const label = `${version ? `Saved v${version}, cell` : 'Cell'} ${can_continue ? 'can' : 'cannot'} continue`;

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from reitos.state.common.continue_options import REBUILD
-from reitos.wording.losses import code_of
 from reitos.wording.messages import from_record, has_code, message, to_record
 
 FORMAT = 1
@@ -49,16 +48,6 @@ class Verdict(NamedTuple):
     def is_protected(self) -> bool:
         return self.state in (CHECKED, UNCHECKED)
 
-    @property
-    def is_from_earlier_run(self) -> bool:
-        """Whether another run's rehearsal stands in for this run's."""
-        return self.where == message("place-earlier-run")
-
-    @property
-    def code(self) -> str | None:
-        """The code of the message that qualifies the state, for displays that show no sentence."""
-        return "place-earlier-run" if self.is_from_earlier_run else code_of(self.why)
-
     def describe(self) -> str:
         if self.state == CHECKED:
             return message("protection-checked", where=self.where)
@@ -71,8 +60,6 @@ class Verdict(NamedTuple):
     def to_record(self) -> dict[str, Any]:
         record = {"format": FORMAT, "state": self.state, "why": to_record(self.why), "where": str(self.where),
                   "version": self.version}
-        if self.is_from_earlier_run:
-            record["code"] = self.code
         return {**record, "way": REBUILD} if self.rebuilds else record
 
     @classmethod

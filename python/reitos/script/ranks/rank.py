@@ -385,7 +385,6 @@ class RankProcess:
         self._cell, cell.ranks = cell, self
         cell.execution.describe_generation = self.describe
         cell.execution.work.is_counted = self._job.rank == 0
-        cell.protection.rehearsals.rank = self._job.rank
         cell.schedule.is_round_open = self._seeks_boundary
         lightning_signals.claim_sigterm = self._claim_sigterm
         if self._meeting and cell.rebuilding.is_setting_up:

@@ -117,8 +117,6 @@ static json_t *format_run(const json_t *run)
     json_t *row = json_copy((json_t *)run);
     const json_t *protection = json_object_get(run, "protection");
     const char *verdict = json_get_str(protection, "way", json_get_str(protection, "state", ""));
-    if (!strcmp(json_get_str(protection, "code", ""), "place-earlier-run"))
-        verdict = "checked in earlier run";
     json_object_set_new(row, "id", json_sprintf("%.8s", json_get_str(run, "id", "")));
     json_object_set_new(row, "verdict",
                         json_string(json_get_bool(run, "damaged", 0) ? "damaged" : verdict));

@@ -1,7 +1,6 @@
 module_files = files(
   '__init__.py',
   'blame.py',
-  'earlier_passes.py',
   'job.py',
   'loading.py',
   'process.py',

@@ -2,7 +2,6 @@
 
 The first savepoint is, and a later one if it has a new class of object. After an outcome other than "checked",
 any other set of classes counts, because the culprit may be gone. The gaps between rehearsals double.
-A script is spared one that an earlier run has passed (earlier_passes.py).
 
 The timer asks the main thread to start one, because only that thread may talk to the store. If the savepoint is
 not on disk yet, another run is being checked or memory is short, a later poll tries again. An error of ours
@@ -16,12 +15,10 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.autosave.checking.reach.obstacles import describe_local
-from reitos.autosave.checking.rehearsal.earlier_passes import EarlierPasses, Pass, make_key
 from reitos.autosave.records.verdict import CHECKED, UNCHECKED, Verdict
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import text_of
@@ -95,19 +92,6 @@ class Rehearsals:
         self._running: Rehearsal | None = None
         self._is_requested = False
         self._is_closed = False
-        self._earlier = EarlierPasses(cell.files.data, cell.source)  # only a script's are recorded
-        self.rank: int | None = None  # in a job, whose other ranks record their passes in the same file
-        self._key = ""  # of the last rehearsal of a script
-        self._found: Pass | None = None  # that stands in for it, until the next poll
-        if cell.host.is_script and cell.execution.continued_from:
-            self._change_passes(self._earlier.take)
-
-    def _change_passes(self, action: Callable[[], None]) -> None:
-        try:
-            with self._cell.files.unobserved():
-                action()
-        except OSError as error:
-            self._cell.notices.log(f"cannot record which rehearsals the script has passed: {error}")
 
     def on_savepoint(self, position: Position, kinds: set[str], unsaved: list[str]) -> None:
         """`unsaved` has the variables that the savepoint is known to lack."""
@@ -149,12 +133,6 @@ class Rehearsals:
             return None
         if running := self._running:
             return self._collect(running)
-        if passed := self._found:
-            self._found = None
-            self._cell.notices.log("no rehearsal, because an earlier run has passed the same one")
-            self._note_pass(passed)
-            self._count += 1
-            return Verdict(CHECKED, where=message("place-earlier-run"))
         if self._is_wanted():
             self._is_requested = True
             if not _state.call_in_main_thread(self._on_request):
@@ -168,24 +146,16 @@ class Rehearsals:
         self._running = None
         running.close()
         self._cell.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
-        self._has_passed = False
-        if outcome.state == CHECKED:
-            if outcome.why:  # a variable has not loaded, which each run is to report
-                self._key = ""
-            self._note_pass(Pass(running.classes, running.cpu_s))
+        self._has_passed = outcome.state == CHECKED
+        if self._has_passed:
+            self._checked |= frozenset(filter(_is_doubtful, [*self._in_trial, *running.classes]))
+            self.load_s = running.cpu_s
         self._not_before = time.monotonic() + timers.rehearsal_after_s * 2 ** self._count
         self._count += 1
         if outcome.state == UNCHECKED and running.was_cut_short:
             self._tried.clear()
             self._await_next_savepoint()
         return outcome
-
-    def _note_pass(self, passed: Pass) -> None:
-        self._has_passed = True
-        self._checked |= frozenset(filter(_is_doubtful, [*self._in_trial, *passed.classes]))
-        self.load_s = passed.cpu_s
-        if self._key:
-            self._change_passes(lambda: self._earlier.add(self._key, passed))
 
     def _await_next_savepoint(self) -> None:
         self._errors += 1
@@ -214,14 +184,9 @@ class Rehearsals:
     def _start(self) -> None:
         from reitos.autosave.checking.rehearsal import process
         assert self._kinds is not None
-        if self._cell.host.is_script:
-            with self._cell.files.unobserved():
-                self._key = make_key(self._seen, self._unsaved, self._local_classes, self.rank)
-                self._found = self._earlier.find(self._key)
         try:
-            if not self._found:
-                self._running = process.start(self._cell, self._saver, self._unsaved, self._local_classes,
-                                              self._began)
+            self._running = process.start(self._cell, self._saver, self._unsaved, self._local_classes,
+                                          self._began)
         except process.Postponed as why:
             self.delay = reason_of(why)
             return

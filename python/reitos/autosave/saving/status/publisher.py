@@ -32,6 +32,7 @@ from reitos.resources import gate
 from reitos.scratch.session import birth_of
 from reitos.state.common import continue_options, cuda_driver
 from reitos.state.common.notices import Notices
+from reitos.wording.losses import code_of
 from reitos.wording.messages import CELL, SCRIPT, message, render
 
 FORMAT = 1
@@ -173,7 +174,7 @@ class Publisher:
         execution = cell.execution
         record["execution"] = execution.key
         verdict = execution.verdict
-        record["protection"] = {"state": verdict.state, "code": verdict.code} if verdict else None
+        record["protection"] = {"state": verdict.state, "code": code_of(verdict.why)} if verdict else None
         if verdict and verdict.rebuilds:
             record["protection"]["way"] = continue_options.REBUILD
         if verification := _describe_verification(cell):  # it outlasts its cell in a batch notebook
