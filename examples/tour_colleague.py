@@ -8,7 +8,7 @@ import threading
 import time
 from pathlib import Path
 
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.programs import find_program
 from reitos.resources.resource_reports import query
 
@@ -52,9 +52,9 @@ def _work(data: str, request: str, seconds: float, granted: threading.Event) -> 
 
 def start(seconds: float) -> None:
     """Returns once the colleague has the resources. They finish when a cell has waited for `seconds`."""
-    if kernel.keeper is None:
+    if current.keeper is None:
         raise RuntimeError("Open the tour in JupyterLab, with a REITOS kernel.")
-    data = str(Path(kernel.keeper.link.path).parents[1])
+    data = str(Path(current.keeper.link.path).parents[1])
     machine = query(data, "devices")
     gpus = int(any(device["id"].startswith("sim:") for device in machine["devices"]))
     quota = re.findall(r"cpu=(\d+)", machine["user_limit"])

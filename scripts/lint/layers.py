@@ -214,8 +214,6 @@ PYTHON_HOSTS = "script", "guest"
 KEEPER_PARTS = {"app", "autosave", "background", "cells", "changes", "checkout", "final_save", "first_request",
                 "idle", "link", "mark", "notebook", "outcome", "queue", "recovery", "saver", "scheduler",
                 "shell", "status_file"}
-# released name of a module that has moved -> the layer that it stands for
-PYTHON_ALIASES = {"state/kernel": "kernel", "state/resume": "kernel"}
 # library header -> files that may include it
 LIBRARIES = {
     r"jansson\.h": r"src/common/base/formats/json\.h",
@@ -321,8 +319,6 @@ def check_calls(folder):
 
 def python_layer_of(parts):
     """The key in PYTHON_ALLOWED for the components of a path or a dotted name below `reitos`."""
-    if layer := PYTHON_ALIASES.get("/".join(parts[:2]).removesuffix(".py")):
-        return layer
     depth = 3 if parts[0] == "autosave" else 2
     for package in ("/".join(parts[:length]) for length in range(depth, 0, -1)):
         if any((root / package).is_dir() for root in (Path("python/reitos"), *PYTHON_TOOL_ROOTS)):

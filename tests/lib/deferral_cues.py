@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.resources import group_kill
 from reitos.state.daemon import sender, snapshot_plan, streaming
 
@@ -39,7 +39,7 @@ def _wait(condition):
 
 def settle():
     """Waits for the saves that are being written, and leaves a deferred one alone."""
-    queue = kernel.keeper.queue
+    queue = current.keeper.queue
     queue.catch_up()
     if queue.waiting:
         assert queue.wait_until_durable(max(queue.waiting), STORE_S)
@@ -76,19 +76,19 @@ def pass_half_an_hour():
 
 
 def near_time_limit():
-    kernel.keeper.stop_terms.job_end = time.time() + 200
+    current.keeper.stop_terms.job_end = time.time() + 200
     service._active.durability.poll()
 
 
 def is_deferred():
-    assert kernel.keeper.queue.deferred is not None
+    assert current.keeper.queue.deferred is not None
     age, durable_age = service._active.durability.ages()
     assert age < durable_age
 
 
 def is_written():
     settle()
-    assert kernel.keeper.queue.deferred is None
+    assert current.keeper.queue.deferred is None
 
 
 def pause():
@@ -97,7 +97,7 @@ def pause():
 
 
 def stop():
-    kernel.keeper.request_stop()
+    current.keeper.request_stop()
     _wait(lambda: service._active.schedule.urgent)
 
 
@@ -111,13 +111,13 @@ def kill_program():
 
 def kill_store():
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe:
-        probe.connect(kernel.keeper.link.path)
+        probe.connect(current.keeper.link.path)
         pid = struct.unpack("3i", probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
     os.kill(pid, signal.SIGKILL)
 
 
 def _before_copy(action):
-    policy = kernel.keeper.saver.streaming
+    policy = current.keeper.saver.streaming
     plan = policy.plan
 
     def preceded(buffers):
@@ -135,7 +135,7 @@ def kill_program_in_copy():
     """The copy is native code, so a timer's signal ends it. If the copy is quicker, its end does."""
     delay = random.Random(random.random()).uniform(0.0005, COPY_S)
     _before_copy(lambda: signal.setitimer(signal.ITIMER_REAL, delay))
-    kernel.keeper.saver.send = lambda *arguments: kill_program()
+    current.keeper.saver.send = lambda *arguments: kill_program()
 
 
 def fail_in_copy():
@@ -151,7 +151,7 @@ def interrupt_in_copy():
 
 def write_in_copy():
     """As another thread would, for a signal or for lack of memory."""
-    policy = kernel.keeper.saver.streaming
+    policy = current.keeper.saver.streaming
     _before_copy(lambda: (sender.write_deferred(), vars(policy).pop("plan")))
 
 
@@ -179,4 +179,4 @@ def hold():
 
 def copy_status():
     with open(".cache/status", "wb") as file:
-        file.write(kernel.keeper.status_file._memory[:])
+        file.write(current.keeper.status_file._memory[:])

@@ -11,7 +11,7 @@ import sys
 import time
 
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.script.ranks import rank
 from reitos.wording.messages import message
 
@@ -49,7 +49,7 @@ def step(number):
         action, _, victim = json.load(file).get(str(number), "").partition(" ")
     if not action:
         return
-    cell, queue, is_victim = service._active, kernel.keeper.queue, victim == os.environ["RANK"]
+    cell, queue, is_victim = service._active, current.keeper.queue, victim == os.environ["RANK"]
     queue.wait_until_durable(queue.seq, 60)
     _barrier(number)
     if action == "crash":  # all ranks

@@ -14,13 +14,13 @@ import time
 
 from reitos.autosave import service
 from reitos.autosave.files.rewind import Rewind
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.script.ranks.rank import RankProcess
 
 
 def _find_victim(victim):
     if victim == "daemon":
-        link = kernel.keeper.link
+        link = current.keeper.link
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe:
             probe.connect(link.path)
             return struct.unpack("3i", probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
@@ -28,7 +28,7 @@ def _find_victim(victim):
 
 
 def _pass(moment):
-    passed = vars(kernel.keeper).setdefault("moments", [])  # a savepoint would restore a global of this module
+    passed = vars(current.keeper).setdefault("moments", [])  # a savepoint would restore a global of this module
     passed.append(moment)
     attempt = int(os.environ["FIRST_ATTEMPT"]) + int(os.environ["TORCHELASTIC_RESTART_COUNT"])
     with open(".cache/plan.json") as file:
@@ -69,7 +69,7 @@ def step(saves):
     _pass("step")
     if not saves:
         return
-    cell, queue = service._active, kernel.keeper.queue
+    cell, queue = service._active, current.keeper.queue
     queue.wait_until_durable(queue.seq, 60)
     sys.modules["torch.distributed"].barrier()
     cell.schedule.requested = True

@@ -11,7 +11,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.autosave.saving.timing.schedule import RESUMABLE_SHARE
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.state.pytorch import replicas
 from reitos.state.pytorch.device_digest import DigestKernel
 
@@ -24,8 +24,8 @@ STORE_TIMEOUT_S = 3600  # the limit of --timeout, which applies to the whole cel
 
 
 def _keeper() -> Any:
-    require(kernel.keeper, "the kernel saves no state")
-    return kernel.keeper
+    require(current.keeper, "the kernel saves no state")
+    return current.keeper
 
 
 def _wait_until_durable() -> None:

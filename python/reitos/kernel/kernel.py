@@ -1,8 +1,8 @@
 """What runs in a kernel so that its state is kept: each cell is followed by a save, and a process that
 replaces one that crashed begins with what was saved last.
 
-`keeper` is the kernel's Keeper once attach() has been called. Nothing in here may disturb a cell: an
-error is written to the kernel's log, and the version counts as not saved.
+`current.keeper` is the kernel's Keeper once attach() has been called. Nothing in here may disturb a cell:
+an error is written to the kernel's log, and the version counts as not saved.
 
 Threads: all of it runs on the kernel's loop, or in a cell of the main thread; a hook that a cell of a
 subshell calls only leaves a note for the loop.
@@ -50,13 +50,6 @@ from reitos.wording.messages import message
 
 HIDDEN_GPUS = Patch("IPython's post_run_cell",
                     "With shared GPUs, explains an error that a request for too few GPUs has caused.")
-
-
-def __getattr__(name):
-    """Returns `keeper`, the released name of current.keeper."""
-    if name != "keeper":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return current.keeper
 
 
 class KernelKeeper(Keeper):

@@ -7,7 +7,7 @@ import sys
 from reitos.autosave.files.checks import unsaved_time
 from reitos.autosave.records.command import Command
 from reitos.autosave.saving.timeline.savepoints import Autosave
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.wording import losses
@@ -19,7 +19,7 @@ ARRIVAL_S = 10  # a save that takes longer has arrived, and is completed when th
 def resume(version, autosave=0, earlier_cells=()):
     """Takes over a version: names, In[], Out[], the count of cells, the state of the process. `autosave`: the
     version from which the next cell continues. Either may be 0. `earlier_cells`: corrections to apply to it."""
-    keeper = kernel.keeper
+    keeper = current.keeper
     if keeper is None:
         raise RuntimeError("no state is kept in this kernel: see its stderr.log")
     if autosave:
@@ -41,7 +41,7 @@ def resume(version, autosave=0, earlier_cells=()):
 
 def pass_over(autosave: int) -> None:
     """Keeps a savepoint that has not loaded from displacing what its cell writes when it starts again."""
-    keeper = kernel.keeper
+    keeper = current.keeper
     try:
         if log := keeper.files.find_log(Autosave.read(keeper.ask, autosave).undo_log):
             unsaved_time.mark_superseded(log)
@@ -51,7 +51,7 @@ def pass_over(autosave: int) -> None:
 
 def preview(version, autosave, earlier_cells, source):
     """Prints the plan with which the cell `source` would continue after resume(). Saving then stays off."""
-    keeper = kernel.keeper
+    keeper = current.keeper
     with contextlib.redirect_stdout(sys.stderr):  # imports may print
         resume(version, autosave, earlier_cells)
     request = Command(as_saved=True, source=source, earlier_cells=earlier_cells, dry_run=True)
@@ -64,5 +64,5 @@ def preview(version, autosave, earlier_cells, source):
 
 def finish():
     """After the last cell."""
-    if kernel.keeper is not None:
-        kernel.keeper.queue.flush(ARRIVAL_S)
+    if current.keeper is not None:
+        current.keeper.queue.flush(ARRIVAL_S)

@@ -50,9 +50,9 @@ class State:
         if importlib.util.find_spec("reitos._state") is None:
             package.__path__.append(build_extension(FOLDER))
         importlib.import_module("reitos._state")
-        importlib.import_module("reitos.state.kernel")  # released code finds the keeper under this name
+        kernel = importlib.import_module("reitos.kernel.kernel")
         importlib.import_module("reitos.script.children.child_programs").install()
-        return importlib.import_module("reitos.kernel.kernel")
+        return kernel
 
     def keep(self, app: Any, log: int) -> None:
         """`log`: descriptor of the kernel's log, taken. What the kernel starts is not to know of this."""

@@ -1,7 +1,5 @@
 state_files = files(
   '__init__.py',
-  'kernel.py',
-  'resume.py',
 )
 foreach f : state_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -385,7 +385,7 @@ static void next_cell(struct nbrun *r)
     int complete = !r->ending && r->at == r->ncells;
     if (complete && r->conf.keep && r->step == RUN_CELLS && r->done > r->conf.skip) {
         r->step = RUN_SAVE;
-        send_code(r, "__import__('reitos.state.resume', fromlist=['finish']).finish()");
+        send_code(r, "__import__('reitos.kernel.resume', fromlist=['finish']).finish()");
     } else if (complete && r->step == RUN_SAVE && has_result(r)) {
         send_result(r);
     } else if (complete || r->ending) {

@@ -7,13 +7,13 @@ from waiting import scaled
 
 FAULTS = '''
 import os, signal, threading
-from reitos.kernel import kernel
+from reitos.kernel import current
 
 def strike(step):
     for name in "kill", "hang":
         path = f".cache/{name}{step}"
         if os.environ["RANK"] == "1" and os.path.exists(path):
-            kernel.keeper.flush(60)
+            current.keeper.flush(60)
             os.unlink(path)
             os.kill(os.getpid(), signal.SIGKILL) if name == "kill" else threading.Event().wait()
 '''
@@ -76,7 +76,7 @@ trainer.train()
 TRAINER_CUES = '''
 import os, signal, time
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 
 def step(number):
     time.sleep(0.1)
@@ -85,7 +85,7 @@ def step(number):
         cell.schedule.expire()
         cell.poll()
     if number >= 15 and cell.execution.witnessed_steps and not cell.execution.continued_from:
-        kernel.keeper.flush(60)
+        current.keeper.flush(60)
         os.kill(os.getpid(), signal.SIGKILL)
 '''
 

@@ -26,8 +26,8 @@ def step(saves):
     if not os.path.exists(".cache/.hold"):
         return
     from reitos.autosave import service
-    from reitos.kernel import kernel
-    passed = vars(kernel.keeper).setdefault("steps", [])  # a savepoint would restore a global of this module
+    from reitos.kernel import current
+    passed = vars(current.keeper).setdefault("steps", [])  # a savepoint would restore a global of this module
     passed.append(None)
     if len(passed) == 4:
         cell, pauses = service._active, []

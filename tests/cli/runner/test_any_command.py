@@ -352,9 +352,9 @@ sys.stderr.buffer.write(worker.stderr.read())
 sys.exit(worker.wait() != 0)
 """
 STOPPED_IN_STEP = """import os, time
-from reitos.kernel import kernel
+from reitos.kernel import current
 def work(seconds):
-    list(iter(lambda: time.sleep(0.01) or kernel.keeper.is_stopping(), True))
+    list(iter(lambda: time.sleep(0.01) or current.keeper.is_stopping(), True))
     os.write(2, b"." * 100_000)  # more than a pipe holds
     time.sleep(seconds)
 for step in range(3):

@@ -30,9 +30,9 @@ for _ in range(10):
     expected += plain.random()
 print(total == expected, steps == list(range(10)))"""
 
-AWAIT_MIRROR = """from reitos.kernel import kernel
+AWAIT_MIRROR = """from reitos.kernel import current
 from reitos.script.ranks.mirrored import Mirrored
-assert not Mirrored(kernel.keeper.ask).is_copying(["all"], 100)"""
+assert not Mirrored(current.keeper.ask).is_copying(["all"], 100)"""
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ CUES = '''
 import os, signal, threading, time
 from reitos.autosave import service
 from reitos.autosave.saving.status import record_file
-from reitos.kernel import kernel
+from reitos.kernel import current
 
 def save_at(step, *steps):
     if step in steps:
@@ -35,14 +35,14 @@ def is_due(step):
     path = os.environ["HOME"] + f"/.cache/fault{step}"
     if not os.path.exists(path):
         return False
-    kernel.keeper.flush(60)
+    current.keeper.flush(60)
     if "always" not in open(path).read():
         os.unlink(path)
     wait(lambda: status().get("position") == f"step={step}" and status().get("is_position_exact"))
     return True
 
 def status():
-    return record_file.read(f"{kernel.keeper.files.data}/run-status/{kernel.keeper.lineage}")
+    return record_file.read(f"{current.keeper.files.data}/run-status/{current.keeper.lineage}")
 
 def wait(condition):
     list(iter(lambda: time.sleep(0.01) or bool(condition()), True))
@@ -161,7 +161,7 @@ def test_progress_restores_the_retries_and_the_summary_lists_each_attempt(cli, f
 @pytest.mark.parametrize("fault, code", [
     ("1 / 0", 1), ("raise SystemExit(7)", 7), ("os._exit(3)", 3),
     ("raise RuntimeError('CUDA error: out of memory')", 1),
-    ("os.kill(os.getpid(), signal.SIGTERM); cues.wait(cues.kernel.keeper.is_stopping)", -signal.SIGTERM)])
+    ("os.kill(os.getpid(), signal.SIGTERM); cues.wait(cues.current.keeper.is_stopping)", -signal.SIGTERM)])
 def test_a_lasting_failure_or_a_stop_is_not_repeated(cli, fault, code):
     write(cli, fault, 4)
     done = cli(*RUN, "--retry", "5", rc=code)

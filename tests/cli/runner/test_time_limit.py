@@ -22,20 +22,20 @@ RUN = "run", "train.py", "--resume"
 CUES = '''
 import time
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 
 def wait(condition):
     list(iter(lambda: time.sleep(0.01) or bool(condition()), True))
 
 def await_sigterm():
-    wait(kernel.keeper.is_stopping)
+    wait(current.keeper.is_stopping)
 
 def has_savepoint():
-    return bool(service._active.execution.last_name) and kernel.keeper.flush(60)
+    return bool(service._active.execution.last_name) and current.keeper.flush(60)
 
 def await_job_end():
-    wait(lambda: kernel.keeper.stop_terms.job_end > time.time())
-    return kernel.keeper.stop_terms.job_end
+    wait(lambda: current.keeper.stop_terms.job_end > time.time())
+    return current.keeper.stop_terms.job_end
 
 def approach_limit():
     """Moves the last save far into the past, so that the limit is near in comparison."""

@@ -537,7 +537,8 @@ def test_instrumented_code_behaves_like_plain_code(nb):
 @pytest.mark.parametrize("interval", [1, 0])
 def test_interval_option(daemon_factory, interval):
     nb = Notebook(daemon_factory(autosave_interval=interval))
-    assert float(nb.text("from reitos.state import kernel; print(kernel.keeper.autosave.interval)")) == interval
+    nb.run("from reitos.kernel import current")
+    assert float(nb.text("print(current.keeper.autosave.interval)")) == interval
     if interval:
         nb.c.execute_async("import time\nwhile True:\n    time.sleep(0.01)")
         wait_until(lambda: nb.log().get("autosaves"), "an autosave by the timer")

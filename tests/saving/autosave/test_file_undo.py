@@ -293,11 +293,11 @@ def test_rows_of_a_process_that_holds_the_same_log_stay(nb):
 
 
 def test_rows_of_a_process_that_reopens_the_same_log_stay(nb):
-    nb.run("from reitos.state import kernel")
+    nb.run("from reitos.kernel import current")
     nb.run_until_killed(loop(
         "print(i, file=log, flush=True)",
         "if i == 4 and not os.path.exists('cue-kill'): os.system('echo other >> w/log')",
-        "kernel.keeper.autosave.savepoints.files._on_heartbeat()", before="log = open('w/log', 'a')"))
+        "current.keeper.autosave.savepoints.files._on_heartbeat()", before="log = open('w/log', 'a')"))
     assert "w/log (changed by something else)" in nb.shown(nb.run("%reitos continue"))
     assert words(nb, "log") == [*"01234", "other", *"534567"]
 

@@ -433,8 +433,8 @@ def test_the_variable_of_a_scratch_loop_is_no_setting(nb):
 def test_a_failed_save_does_not_turn_the_loops_changes_into_later_ones(nb):
     nb.run("""late = []
 def fail_next_save():
-    from reitos.state import kernel
-    saver = kernel.keeper.saver
+    from reitos.kernel import current
+    saver = current.keeper.saver
     def fail(*_):
         del saver.captured
         raise OSError('the disk is full')

@@ -111,7 +111,7 @@ def test_last_line_is_an_html_bar_and_not_a_warning():
 WAITS_WITHOUT_WRITING = """
 def wait():
     from os.path import isdir
-    from reitos.state.kernel import keeper
+    from reitos.kernel.current import keeper
     activity = keeper.file_activity
     before = activity._count_writes()
     while not isdir(FLAG):

@@ -99,8 +99,8 @@ def test_error_that_capture_swallows_leaves_the_cell_unfinished(nb):
 
 
 def test_status_follows_the_reply_while_a_large_save_is_written(nb):
-    nb.run("from reitos.kernel import kernel\n"
-           "type(kernel.keeper.saver).writing_large = lambda _: os.path.exists('large')")
+    nb.run("from reitos.kernel import current\n"
+           "type(current.keeper.saver).writing_large = lambda _: os.path.exists('large')")
     assert "%reitos continue" in nb.shown(nb.run("os.mkdir('large')\n" + FAILS, "error"))
     assert "unfinished" not in nb.report()
     (nb.folder / "large").rmdir()
@@ -209,7 +209,7 @@ def test_paused_cell_ends_like_an_undisturbed_one(nb, name):
 
 
 def test_pause_does_not_pass_an_iteration_while_earlier_saves_are_written(nb):
-    nb.run("from reitos.state import kernel\nsaver = kernel.keeper.saver\nallows = saver.can_autosave\n"
+    nb.run("from reitos.kernel import current\nsaver = current.keeper.saver\nallows = saver.can_autosave\n"
            "saver.can_autosave = lambda waiting_max, allows=allows: waiting_max >= 2 and allows(waiting_max)\n"
            "del saver, allows")
     assert nb.pause(PAUSED["finally"]).reply["ename"] == "CellPaused"

@@ -137,8 +137,8 @@ def test_files_that_cannot_return_are_copied_before_the_cell_overwrites_them(nb)
 
 def test_edit_by_somebody_else_reaches_the_logs_of_early_savepoints(nb):
     wait = "while step == 6 and mode() == 'first' and any(log.in_use for log in protected()): time.sleep(0.05)"
-    nb.run("import time\nfrom reitos.state import kernel\n"
-           "def protected(): return [log for log in kernel.keeper.autosave.savepoints.files._logs[-3:]]")
+    nb.run("import time\nfrom reitos.kernel import current\n"
+           "def protected(): return [log for log in current.keeper.autosave.savepoints.files._logs[-3:]]")
     nb.run_until_killed(loop("if step == 6: Path('notes').write_text('cell')", wait,
                              "if step == 6 and mode() == 'first': os.system('echo user >> no\"\"tes')",
                              "kill_if(step == 6)"))

@@ -196,8 +196,8 @@ def test_output_and_queue_outlast_a_stop_of_the_server():
 def test_busy_kernel_outlives_the_daemon_and_finishes_the_notebook(number):
     with contextlib.closing(start_daemon(preload="json", auto_continue=True, grace=1)) as daemon:
         nb = Night(daemon, "lost")
-        reconnect = "while not kernel.keeper.saver.can_autosave(0): time.sleep(0.05)\n"
-        nb.run("from reitos.state import kernel")
+        reconnect = "while not current.keeper.saver.can_autosave(0): time.sleep(0.05)\n"
+        nb.run("from reitos.kernel import current")
         nb.run_all(code_waiting_for(nb.folder / "lost") + reconnect + LOOP)
         wait_until(lambda: nb.model()["waiting"], "the queue")
         os.kill(daemon.pid, number)

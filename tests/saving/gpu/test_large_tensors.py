@@ -10,7 +10,7 @@ from gpu_lab import GpuLab
 from live_notebook import Notebook
 from waiting import DEADLINE, scaled, wait_until
 
-KEEPER = "__import__('sys').modules['reitos.state.kernel'].keeper"
+KEEPER = "__import__('sys').modules['reitos.kernel.current'].keeper"
 # `hidden` reaches the second tensor in a way that no save can see.
 TENSORS = """import torch, weakref
 def pattern(start): return torch.arange(start, start + 5_000_001, dtype=torch.int32)

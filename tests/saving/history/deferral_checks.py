@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 from reitos import _state
-from reitos.state import kernel
+from reitos.kernel import current
 from reitos.state.common.record import Savepoint
 from reitos.state.daemon import sender, streaming
 from reitos.state.daemon.channel import close_all
@@ -36,7 +36,7 @@ EDITS = (
 )
 
 streaming.SMALL_BYTES = 1 << 20
-keeper = kernel.keeper
+keeper = current.keeper
 queue = keeper.queue
 namespace = keeper.changes.namespace
 

@@ -42,7 +42,7 @@ with open("train.log", "w") as log:
             hold_if(True)
 """
 AWAIT_MIRROR = """import reitos, time
-from reitos.kernel.kernel import keeper
+from reitos.kernel.current import keeper
 reitos.savepoint()
 saved_us = time.time() * 1e6
 while keeper.ask("mirror", flush=True)[0]["until"] < saved_us:

@@ -179,7 +179,7 @@ def test_cost_of_an_empty_cell(nb):
     def count_lines(variables):
         cells(nb, f"globals().update({{f'v{{i}}': i for i in range({variables})}})")
         return int(nb.text(
-            "import sys\nfrom reitos.state import kernel\nw, events = kernel.keeper.cells.watch, []\n"
+            "import sys\nfrom reitos.kernel import current\nw, events = current.keeper.cells.watch, []\n"
             "def trace(frame, event, arg): events.append(event); return trace\n"
             "def watch(): sys.settrace(trace); w.begin(w.info); w.end(None); sys.settrace(None)\n"
             "def count(): events.clear(); watch(); return len(events)\n"

@@ -350,7 +350,7 @@ def cpu_seconds(pid):
 def test_big_arrays_are_under_way_one_at_a_time(daemon, start, tmp_path):
     k = start()
     daemon.policy = lambda save: None
-    k.run("import reitos.state.kernel as kernel\nkernel.keeper.queue.capacity = 100 << 20\ndel kernel")
+    k.run("import reitos.kernel.current as current\ncurrent.keeper.queue.capacity = 100 << 20\ndel current")
     daemon.answer(daemon.saved(1)[0])
     k.run("import numpy\na = numpy.arange(200 << 17)")
     save = daemon.saved(2)[1]
@@ -401,7 +401,7 @@ def test_crash_and_restore(daemon, start, kind):
                  "print(r == random.random(), _2)") == "True 5\n"
     assert "notes" in daemon.saved(3)[2]["record"]
     assert said(k.messages("1")[0]) == []
-    k.run("import reitos.state.kernel as kernel\nr = kernel.keeper.recovery.restored\n"
+    k.run("import reitos.kernel.current as current\nr = current.keeper.recovery.restored\n"
           "assert r.report['g'][0] == 'missing' and r.report['a'] == ('exact', None)")
 
 
@@ -594,7 +594,7 @@ def test_ask(daemon, start):
     daemon.policy = lambda save: None
     daemon.answers = {"log": ([1, "a" * 100_000], None), "checkout": ({"v": 2}, b"an image"),
                       "tag": "no such version"}
-    k.run("import os, reitos.state.kernel as kernel\nask = kernel.keeper.ask")
+    k.run("import os, reitos.kernel.current as current\nask = current.keeper.ask")
     daemon.answer(daemon.saved(1)[0])
     assert k.json("import json; answer, fd = ask('log', limit=3)\n"
                   "print(json.dumps([answer[0], len(answer[1]), fd]))") == [1, 100_000, []]
@@ -603,7 +603,7 @@ def test_ask(daemon, start):
                  ) == "{'v': 2} b'an image'\n"
     _, reply = k.messages("ask('tag')")
     assert (reply["ename"], reply["evalue"]) == ("Refusal", "no such version")
-    assert k.json("print(json.dumps(kernel.keeper.status()))")["version"] == 1
+    assert k.json("print(json.dumps(current.keeper.status()))")["version"] == 1
     daemon.stop()
     assert k.messages("ask('log')")[1]["ename"] == "Closed"
 

@@ -11,7 +11,7 @@ from daemon import BUILD, Daemon
 from live_notebook import Notebook
 from waiting import DEADLINE, code_setting_timers, wait_until
 
-POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer"
+POLICY = "__import__('sys').modules['reitos.kernel.current'].keeper.saver.coalescer"
 
 
 def open_notebook(daemon, name="a.ipynb"):

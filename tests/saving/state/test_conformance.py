@@ -120,7 +120,7 @@ def play(daemon, number, stories):
 
 
 UNVERIFIED = """
-from reitos.state.kernel import keeper
+from reitos.kernel.current import keeper
 print([name for name, (how, _) in keeper.recovery.restored.report.items() if how == "unverified"])
 del keeper
 """
@@ -275,8 +275,8 @@ LARGE = ("address_used_again", "write_through_a_view", "write_by_c_code", "write
 def test_without_watched_pages(how, daemon_factory):
     """Large buffers are hashed where Linux does not tell which pages were written."""
     d = daemon_factory(python=str(VENV / "bin/python"), **how)
-    stories = [Story("watches", [], "from reitos import _state\nfrom reitos.state import kernel\n"
-                     "result = _state.watches(kernel.keeper.changes.buffers)"),
+    stories = [Story("watches", [], "from reitos import _state\nfrom reitos.kernel import current\n"
+                     "result = _state.watches(current.keeper.changes.buffers)"),
                *(s for s in STORIES if s.name in LARGE)]
     o = play(d, 0, stories)
     assert o["checks"]["watches"][0][1].strip() == "false"

@@ -128,7 +128,7 @@ def test_live_graph_yields_to_a_waiting_kernel_and_to_backward(nb):
     cells, check = HABITS["backward_in_next_cell"]
     nb.run("\n".join(cells), timeout=scaled(150))
     assert "out has an autograd graph" in nb.stays()
-    assert nb.text("import reitos.state.kernel as k; print(k.keeper.idle.reasons(wanted=True))") == "[]"
+    assert nb.text("import reitos.kernel.current as k; print(k.keeper.idle.reasons(wanted=True))") == "[]"
     assert nb.text(check) == "OK"
     nb.sleeps()
 

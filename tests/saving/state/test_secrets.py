@@ -48,7 +48,7 @@ def answer_prompts(nb, code, *answers):
 def stored(nb):
     """The last version's image, since packs are compressed, and all files of the data folder."""
     nb.calm()
-    data = [nb.text("import reitos.state.kernel as k; fd = k.keeper.ask('checkout', version=k.keeper.version)"
+    data = [nb.text("import reitos.kernel.current as k; fd = k.keeper.ask('checkout', version=k.keeper.version)"
                     "[1][0]; print(os.pread(fd, 1 << 24, 0).hex()); os.close(fd); del k, fd")]
     files = [bytes.fromhex(data[0])]
     for path in Path(nb.d.data).rglob("*"):

@@ -7,7 +7,7 @@ from daemon import Daemon
 from live_notebook import Notebook
 from waiting import code_setting_timers, wait_until
 
-POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer"
+POLICY = "__import__('sys').modules['reitos.kernel.current'].keeper.saver.coalescer"
 LIBRARY = """
 import os, time
 class Record:

@@ -9,7 +9,7 @@ from daemon import Daemon
 from live_notebook import Notebook
 from waiting import code_setting_timers, wait_until
 
-KEEPER = "__import__('sys').modules['reitos.state.kernel'].keeper"
+KEEPER = "__import__('sys').modules['reitos.kernel.current'].keeper"
 ENV = {"REITOS_SNAPSHOT_MIB": "2", "REITOS_STATE_COALESCE": "off"}
 # Odd lengths end in short pieces, and `large` spans two of the daemon's windows.
 DATA = """import hashlib, os, numpy as np, reitos

@@ -76,7 +76,7 @@ def test_sharing_memory_with_numpy_writes_nothing(tmp_path):
 
 
 def test_torch_is_not_loaded_for_others():
-    done = python("-c", "import sys, reitos.state.kernel\n"
+    done = python("-c", "import sys, reitos.kernel.kernel\n"
                   "from reitos.state.process import ambient; ambient.capture()\n"
                   "print('torch' in sys.modules)", interpreter=ML_PYTHON)
     assert done.stdout.strip() == "False"

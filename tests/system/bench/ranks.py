@@ -36,9 +36,9 @@ def train():
 TOOLS = {
     "REITOS": """
 from reitos.doctor.in_kernel import await_round as finish, request_round as prepare
-from reitos.kernel import kernel
+from reitos.kernel import current
 def start(): pass  # at the end of this iteration
-def has_started(): return kernel.keeper.autosave.running.execution.where
+def has_started(): return current.keeper.autosave.running.execution.where
 """,
     "`async_save`": """
 import warnings, torch.distributed.checkpoint as dcp

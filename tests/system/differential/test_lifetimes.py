@@ -17,7 +17,7 @@ PLAIN_CUES = "def save(): pass\ndef require(outcome): pass\n"
 CUES = """
 import autosave_cues
 from reitos.autosave import service
-from reitos.kernel import kernel
+from reitos.kernel import current
 from reitos.state.daemon import streaming
 
 def save():
@@ -26,7 +26,7 @@ def save():
 
 def require(outcome):
     execution = service._active.execution
-    found = {"saved": execution.where and execution.witnessed_steps, "deferred": kernel.keeper.queue.deferred,
+    found = {"saved": execution.where and execution.witnessed_steps, "deferred": current.keeper.queue.deferred,
              "gaps or refused": execution.gaps or execution.obstacle}
     assert found[outcome], (outcome, execution.where, execution.obstacle)
 """

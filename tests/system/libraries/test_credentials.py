@@ -14,7 +14,7 @@ from scenario import OFFLINE, PYTHON, run_all
 SECRET = "fake-4711-secret"
 # Packs are compressed, so the image is searched.
 DUMP = """def dump():
-    import os, reitos.state.kernel as k
+    import os, reitos.kernel.current as k
     image = k.keeper.ask('checkout', version=k.keeper.version)[1][0]
     with open('image', 'wb') as file: file.write(os.pread(image, 1 << 27, 0))
 dump()"""

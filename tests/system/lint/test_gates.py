@@ -181,7 +181,8 @@ def test_parts_of_a_run_import_only_earlier_parts(tree, lower, upper):
 
 def test_state_and_autosave_cannot_form_a_circle(tree):
     write(tree, "python/reitos/state/x.py", "import reitos.autosave.x\n")
-    write(tree, "python/reitos/autosave/x.py", "from reitos.state import kernel\n")
+    write(tree, "python/reitos/kernel/current.py", "")
+    write(tree, "python/reitos/autosave/x.py", "from reitos.kernel import current\n")
     status, output = gate(tree, "layers.py")
     assert status == 1
     assert "state may not import reitos.autosave" in output

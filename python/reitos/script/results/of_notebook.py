@@ -10,8 +10,7 @@ import json
 import os
 from typing import Any
 
-from reitos.kernel import kernel
-from reitos.kernel.keeper import Keeper
+from reitos.kernel import current
 from reitos.script import Refused
 from reitos.script.results import sending
 from reitos.script.results.label import Label, identify_command
@@ -52,7 +51,7 @@ def _read_cells(path: str) -> list[tuple[str, list[str]]]:
 def begin(output: str, allows_errors: bool, is_lost: bool) -> None:
     """Starts to follow the inputs. With `is_lost`, the runner has just made `output`, so a result may exist."""
     global _command
-    keeper: Keeper | None = kernel.keeper
+    keeper = current.keeper
     if keeper is None or keeper.carrier is None or not keeper.carrier.sends_files:
         return
     cells = _read_cells(output)
@@ -76,7 +75,7 @@ def begin(output: str, allows_errors: bool, is_lost: bool) -> None:
 
 def finish(output: str) -> None:
     """Sends the result, and waits for the mirror. The runner has written all of `output`."""
-    keeper: Keeper | None = kernel.keeper
+    keeper = current.keeper
     if keeper is None or not _command or keeper.is_off or keeper.last_saved_cell is None:
         return
     carrier = keeper.require_carrier()

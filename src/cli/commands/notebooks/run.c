@@ -224,7 +224,7 @@ static char *restore_code(const struct resume_plan *plan)
     bool corrects = json_array_size(plan->pending) > 0;
     autofree char *pending = json_text(plan->pending); /* which is also Python */
     return xasprintf(
-        "__import__('reitos.state.resume', fromlist=['resume']).resume(%llu, %llu%s%s)",
+        "__import__('reitos.kernel.resume', fromlist=['resume']).resume(%llu, %llu%s%s)",
         (unsigned long long)plan->version, (unsigned long long)plan->autosave, corrects ? ", " : "",
         corrects ? pending : "");
 }
@@ -236,7 +236,7 @@ static char *preview_code(const struct run *r, const struct resume_plan *plan)
     autojson json_t *arguments = json_pack("[I,I,O,s]", (json_int_t)plan->version,
                                            (json_int_t)plan->autosave, plan->pending, source);
     autofree char *text = json_text(arguments); /* which is also Python */
-    return xasprintf("__import__('reitos.state.resume', fromlist=['preview']).preview(*%s)", text);
+    return xasprintf("__import__('reitos.kernel.resume', fromlist=['preview']).preview(*%s)", text);
 }
 
 static int follow_plan(struct run *r, const struct resume_plan *plan, const json_t *old,
@@ -268,13 +268,13 @@ static int follow_plan(struct run *r, const struct resume_plan *plan, const json
     return plan->done ? tell_missing(r, plan->version, e) : 0;
 }
 
-/* Extends the code that restores. A kernel of an earlier release lacks that function. */
+/* Extends the code that restores. */
 static void pass_over_savepoint(const struct run *r, struct nbrun_conf *nc, char **restore)
 {
     autofree char *before = *restore;
-    *restore = xasprintf("%s\ngetattr(__import__('reitos.state.resume', fromlist=['resume']), "
-                         "'pass_over', int)(%llu)",
-                         before ? before : "", (unsigned long long)r->savepoint);
+    *restore =
+        xasprintf("%s\n__import__('reitos.kernel.resume', fromlist=['resume']).pass_over(%llu)",
+                  before ? before : "", (unsigned long long)r->savepoint);
     nc->partial_outputs = NULL;
     fprintf(stderr, MSG_CELL_STARTS_WITHOUT_SAVEPOINT_TEXT "\n", (int)r->savepoint);
 }

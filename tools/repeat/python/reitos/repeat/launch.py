@@ -26,12 +26,12 @@ def start_session(exchange: str) -> None:
         from reitos.launch.package import build_extension
 
         sys.modules["reitos"].__path__.append(build_extension(str(PACKAGE)))
-    from reitos.kernel import kernel
+    from reitos.kernel import current
     from reitos.repeat import launch  # this file was run by path, so its globals are temporary
     from reitos.repeat.session import Session
 
-    if kernel.keeper is not None:  # its versions would lack the hidden variables
-        kernel.keeper.saver.state.switch(on=False)
+    if current.keeper is not None:  # its versions would lack the hidden variables
+        current.keeper.saver.state.switch(on=False)
     launch.session = Session(sys.modules["IPython"].get_ipython(), json.loads(Path(exchange).read_bytes()))
     Path(exchange).write_text(json.dumps(launch.session.start()))
 
