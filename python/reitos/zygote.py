@@ -17,8 +17,7 @@ memory, unless a file is configured), the command line in /proc; where BLAS is t
 thread, some versions of OpenBLAS keep others that sleep.
 
 `PYTHON zygote.py --kernel ARGUMENTS` is that kernel, started plainly: in place of
-`PYTHON -m ipykernel_launcher ARGUMENTS`, of which its state can be kept. `PYTHON zygote.py --trial FD` is
-the scratch process of a trial restore (state/idling/scratch.py).
+`PYTHON -m ipykernel_launcher ARGUMENTS`, of which its state can be kept.
 `--early-kernel` is like `--kernel`, but for a kernel that would have been forked if the zygote were ready.
 
 State: where the environment has REITOS_STATE, the package of this file's folder is put in place as
@@ -82,12 +81,6 @@ def main():
         load_launch("spawned").spawned.make_plain_kernel(args).start()
     elif mode == ["--early-kernel"]:
         load_launch("spawned").spawned.make_early_kernel(args).start()
-    elif mode == ["--trial"]:
-        importlib.import_module("gc").disable()  # imports create little garbage; scratch.py enables it again
-        launch = load_launch("package", "spawned")
-        launch.package.State.load_package()
-        scratch = importlib.import_module("reitos.state.idling.scratch")
-        scratch.main(int(args[0]), launch.spawned.make_trial_kernel)
     else:
         run_zygote()
 

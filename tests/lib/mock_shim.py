@@ -103,7 +103,7 @@ class MockShim:
         assert MESSAGE.unpack(packet)[1] == HELLO
         memory = mmap.mmap(fd, 0)
         os.close(fd)
-        # The file of an old shim is shorter than the structure.
+        # The file is shorter than the structure.
         self.page = ctypes.cast((ctypes.c_char * 0).from_buffer(memory), ctypes.POINTER(Page)).contents
         return len(memory)
 

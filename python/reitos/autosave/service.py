@@ -210,9 +210,6 @@ class Autosaver:
     def on_welcome(self, message: dict[str, Any]) -> None:
         self.savepoints.files.on_welcome(message)
         self.write_terms.bytes_per_day = message.get("write_budget", 0)
-        if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
-            self.interval = 0
-            return
         self.interval = message["autosave_interval"]
         try:
             self.interval = max(0, float(self._requested_interval or self.interval))

@@ -32,7 +32,6 @@ from reitos.state.common.names import cell_sources
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell
 from reitos.state.common.restored import missing_of
-from reitos.state.daemon import codes
 from reitos.state.daemon.channel import close_all, memory_file, read_json
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.save_queue import HANDOVER_S, SaveQueue
@@ -361,7 +360,7 @@ class Keeper:
         elif op == "flush":
             self.saver.on_flush_request()
         elif op == "failed" and seq in self.queue.waiting:
-            self.queue.drop(seq, message.get("reason", ""), codes.of_message(message, "reason"))
+            self.queue.drop(seq, message.get("reason", ""), message.get("code"))
         elif op == "mirror":
             self.recovery.mirror.on_status(message)
         elif op == "mirror_overdue":
@@ -371,7 +370,7 @@ class Keeper:
         elif op == "space":
             self.saver.oversized.on_space(message["free"])
         elif op == "notice":
-            self.saver.oversized.on_notice(message["text"], codes.of_message(message, "text"))
+            self.saver.oversized.on_notice(message["text"], message.get("code"))
         elif op == "mismatch":
             self.recovery.on_mismatch(message)
         elif op == "checked":

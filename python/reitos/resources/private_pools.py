@@ -22,7 +22,7 @@ POOLS = Patch("torch._C._cuda_beginAllocate*",
 def _reporting(begin: Callable[..., object]) -> Callable[..., object]:
     @functools.wraps(begin)
     def report_and_begin(*args: object) -> object:
-        getattr(ctypes.CDLL(None), "reitos_gate_note_private_pool", int)()  # an older gate lacks it
+        ctypes.CDLL(None).reitos_gate_note_private_pool()
         return begin(*args)
 
     return report_and_begin

@@ -14,14 +14,13 @@ from typing import Any, NoReturn
 from reitos.ipython_api import UsageError, get_ipython
 from reitos.patches.patching import Patch
 
-# Matches the line that src/scheduling/sched/request.c accepts, for cells that come without metadata.
+# Matches the line that src/scheduling/sched/request.c accepts.
 _SPACE = r"[ \t\v\f\xa0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"
 _REQUEST = re.compile(
     rf"(?:{_SPACE}*(?:(?:#|%%(?:time|timeit|capture|prun|bash|sh|script|python3?)\b)[^\r\n]*)?[\r\n])*"
     rf"(?P<line>{_SPACE}*(?:%%reitos|%reitos{_SPACE}+(?:need|hold))\b[^\r\n]*)",
     re.IGNORECASE,
 )
-_NEEDS_NO_LEASE = re.compile(r"\s*%+reitos(?: need| hold +off)?(?:[\s,]+(?:\w+=0|deferrable=[\w.]+))*\s*")
 
 REQUESTS = Patch("shell.input_transformers_cleanup, IPython's magics",
                  "Removes a granted %%reitos line from its cell, and explains a misplaced one.")
@@ -43,17 +42,7 @@ def _granted_request() -> dict[str, str]:
     """Returns the accepted `line` of the running cell and its `magic`, or an empty dict."""
     kernel = getattr(get_ipython(), "kernel", None)
     message = kernel.get_parent("shell") if kernel is not None else {}
-    metadata = message.get("metadata", {})
-    if "reitos_request" in metadata:
-        return dict(metadata["reitos_request"])
-    # A 0.1.0 shim can outlive an upgrade. It reads only the first line and sends only the lease.
-    code = message.get("content", {}).get("code", "")
-    found = _REQUEST.match(code)
-    if not found or code[: found.start("line")].strip() or message["header"].get("subshell_id"):
-        return {}
-    if "cores" in metadata.get("reitos", {}) or _NEEDS_NO_LEASE.fullmatch(found["line"]):
-        return {"line": found["line"], "magic": "" if "%%" in found["line"] else found["line"].strip()}
-    return {}
+    return dict(message.get("metadata", {}).get("reitos_request", {}))
 
 
 def _reject_request(*_arguments: str) -> NoReturn:

@@ -16,14 +16,11 @@
 #include <unistd.h>
 
 #define REPLY_TIMEOUT_S 30 /* for requests that do not queue */
-/* A shim from before memory accounts accepts only a file of this size. The later fields remain
- * accessible, because they are in the file's last page. */
-#define OLD_PAGE_SIZE offsetof(struct gate_page, metered)
-_Static_assert(OLD_PAGE_SIZE / 4096 == sizeof(struct gate_page) / 4096, "the page has outgrown it");
+_Static_assert(GATE_PAGE_FILE_SIZE / 4096 == sizeof(struct gate_page) / 4096,
+               "the page has outgrown its file");
 
 static int shim_fd = -1;
 static ino_t shim_inode;
-static bool shim_is_old;
 
 /* The program may have closed the descriptor and reused its number. */
 static bool is_connected(void)
@@ -115,13 +112,12 @@ static bool connect_to_shim(const char *path)
     return true;
 }
 
-/* Sets `hung_up` if the shim closed the connection without an answer. */
-static struct gate_page *greet(struct gate_message *hello, off_t size, struct gate_message *reply,
-                               bool *hung_up)
+static struct gate_page *greet(struct gate_message *hello, struct gate_message *reply)
 {
     struct gate_page *page = MAP_FAILED;
     int fd = memfd_create("reitos-gate", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-    if (fd >= 0 && ftruncate(fd, size) == 0 && fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK) == 0)
+    if (fd >= 0 && ftruncate(fd, GATE_PAGE_FILE_SIZE) == 0 &&
+        fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK) == 0)
         page = mmap(NULL, sizeof *page, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     bool sent =
         page != MAP_FAILED && connect_to_shim(getenv(GATE_ENV_SOCKET)) && send_packet(hello, fd);
@@ -132,7 +128,6 @@ static struct gate_page *greet(struct gate_message *hello, off_t size, struct ga
         error = receive_message(false, mask, reply);
     if (fd >= 0)
         close(fd);
-    *hung_up = sent && error == ECONNRESET;
     if (!sent || error)
         snprintf(reply->text, sizeof reply->text,
                  "cannot reach the GPU scheduler (%s); check that reitosd is running",
@@ -152,8 +147,7 @@ struct gate_page *connection_open(unsigned gpus, struct gate_naming naming,
     struct gate_message hello = {.version = GATE_VERSION, .op = GATE_HELLO, .value = gpus};
     snprintf(hello.text, GATE_NAMING_OFFSET, "%s", tenant ? tenant : "");
     memcpy(hello.text + GATE_NAMING_OFFSET, &naming, sizeof naming);
-    struct gate_page *page = greet(&hello, GATE_PAGE_FILE_SIZE, reply, &shim_is_old);
-    return shim_is_old ? greet(&hello, OLD_PAGE_SIZE, reply, &(bool){false}) : page;
+    return greet(&hello, reply);
 }
 
 bool connection_request(enum gate_op op, unsigned value, void (*report)(const char *text),
@@ -189,6 +183,5 @@ bool connection_request(enum gate_op op, unsigned value, void (*report)(const ch
 
 void connection_notify(enum gate_op op)
 {
-    if (op == GATE_SAVED || !shim_is_old)
-        send_message(op, 0); /* if this fails, the shim's next poll finds the change */
+    send_message(op, 0); /* if this fails, the shim's next poll finds the change */
 }

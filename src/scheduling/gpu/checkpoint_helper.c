@@ -172,7 +172,7 @@ int checkpoint_helper_run(int fd)
     while (send(fd, &reply, sizeof reply, MSG_NOSIGNAL) == sizeof reply && usable) {
         struct checkpoint_command command = {0};
         ssize_t size = recv(fd, &command, sizeof command, 0);
-        if (size < (ssize_t)offsetof(struct checkpoint_command, gpu)) /* an older shim's size */
+        if (size != sizeof command)
             return 0;
         command.gpu[CHECKPOINT_UUID_MAX - 1] = command.move_to[CHECKPOINT_UUID_MAX - 1] = '\0';
         int64_t start = sys.mono_us();

@@ -104,7 +104,7 @@ class Daemon:
         record = json.dumps(self.records[-1] if self.records else {}).encode()
         self.send(sock, {"op": "welcome", "lineage": self.lineage, "head": len(self.versions) or None,
                          "seq": self.durable.get(message["process"], 0), "covered": self.all_compared,
-                         **self.welcome_fields},
+                         "autosave_interval": 0, **self.welcome_fields},
                   [record, image] if message["restore"] and image else [])
         if self.damaged:  # a check may be done before the kernel has looked at its state
             self.send(sock, {"op": "checked", "damaged": self.damaged})

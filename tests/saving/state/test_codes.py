@@ -1,4 +1,4 @@
-"""A daemon's code decides; its wording matters only if it is from a release without codes."""
+"""A daemon's code decides, and not its wording."""
 
 import re
 import sys
@@ -11,28 +11,10 @@ sys.path.insert(0, str(BUILD / "python"))
 
 from reitos.state.daemon import codes  # noqa: E402
 
-RELEASED = [
-    ("the space budget is used up (see --space-budget)", codes.OVER_BUDGET),
-    ("space is short, so it was only measured; the next save has it", codes.MEASURED),
-    ("no version 7; see: reitos log", codes.NO_VERSION),
-    ("nothing has been saved yet", codes.NO_VERSION),
-    ("When more is needed, the saved variables of closed notebooks are removed, starting with a.ipynb.",
-     codes.BUDGET_WARNING),
-    ("/data/store: the quota of 12 MiB is used up", None),
-]
 
-
-@pytest.mark.parametrize("text, code", RELEASED)
-def test_wording_of_a_released_daemon_is_understood(text, code):
-    assert codes.of_message({"reason": text}, "reason") == code
-    assert codes.split_stream_failure(text.encode()) == (text, code)
-
-
-@pytest.mark.parametrize("text", ["reworded", RELEASED[0][0]])
 @pytest.mark.parametrize("code", [codes.MEASURED, None])
-def test_code_overrides_wording(text, code):
-    assert codes.of_message({"reason": text, "code": code}, "reason") == code
-    assert codes.split_stream_failure(f"{code or ''}\0{text}".encode()) == (text, code)
+def test_a_failed_stream_has_its_code_before_its_reason(code):
+    assert codes.split_stream_failure(f"{code or ''}\0no version 7".encode()) == ("no version 7", code)
 
 
 def test_kernel_and_daemon_list_the_same_codes():

@@ -15,7 +15,6 @@ from reitos.autosave.records.verdict import Verdict
 from reitos.autosave.saving.timeline import savepoints
 from reitos.state.common import stored_names
 from reitos.state.common.notices import Notice
-from reitos.state.daemon import codes
 from reitos.state.process import secret_values
 from reitos.wording import losses
 from reitos.wording.catalogue import HOST_TEXTS, TEXTS
@@ -88,11 +87,6 @@ def test_place_of_an_earlier_release_gets_its_code(where, code):
 
 def test_note_in_an_earlier_image_is_found():
     assert stored_names.to_current("reitos.state.losses") == losses.__name__
-
-
-def test_words_say_that_the_mirror_is_full_only_without_the_flag():
-    assert codes.is_mirror_full({"problem": "its state does not fit the free space"})
-    assert not codes.is_mirror_full({"problem": "cannot write /mnt/does not fit", "full": False})
 
 
 @pytest.mark.parametrize(("has_vault", "fate"),

@@ -2,7 +2,7 @@
 
 import pytest
 from cuda_double import MIB
-from mock_shim import CANCEL, CHANGED, DENIED, DRIVER_FAILED, GRANTED, GROW, INTERRUPTIBLE, NO_MEMORY, Page
+from mock_shim import CANCEL, CHANGED, DENIED, DRIVER_FAILED, GRANTED, GROW, INTERRUPTIBLE, NO_MEMORY
 from mock_shim import mock_shim as mock_shim
 
 FREE = "call('cuMemFree_v2', c.c_uint64(p))"
@@ -164,14 +164,3 @@ def test_fatal_error_is_reported(mock_shim):
     shim.cuda.poison(shim.process.pid, 710)
     assert shim.run("get(p)").endswith("CUDA error 710")
     assert (shim.request()[0], shim.page.fatal_error) == (CHANGED, 710)
-
-
-def test_shim_of_the_previous_release(mock_shim):
-    shim = mock_shim()
-    shim.start("get(put(b'mine'))")
-    assert shim.accept() > Page.metered.offset
-    shim.connection.close()
-    assert shim.accept() == Page.metered.offset
-    shim.welcome()
-    shim.grant_lease()
-    assert shim.result() == "mine"

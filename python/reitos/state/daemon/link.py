@@ -164,6 +164,5 @@ class Link:
         message, files = self.answer
         if not message.get("ok") or not files:
             close_all(files)
-            raise Refusal(message.get("reason") or "the daemon rejected the request",
-                          codes.of_message(message, "reason"))
+            raise Refusal(message.get("reason") or "the daemon rejected the request", message.get("code"))
         return read_json(files[0]), files[1:]

@@ -10,7 +10,6 @@ from typing import Any
 
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import describe_duration, describe_time
-from reitos.state.daemon import codes
 from reitos.wording.messages import message
 
 
@@ -59,7 +58,7 @@ class MirrorStatus:
     def on_status(self, status: dict[str, Any]) -> None:
         """Reports that a problem has started or ended."""
         problem = status.get("problem")
-        self.is_full = codes.is_mirror_full(status)
+        self.is_full = bool(status.get("full"))
         before, self.problem = self.problem, problem
         if problem and not before:
             self._warning = message("mirror-failing", why=problem)

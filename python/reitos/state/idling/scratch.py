@@ -7,13 +7,12 @@ and other comms send goes to sockets that nobody reads.
 from __future__ import annotations
 
 import gc
-import json
 import os
 import sys
 from typing import Any
 
 from reitos.scratch.process import NO_GPU
-from reitos.scratch.supervisor import StartKernel, yield_to_parent
+from reitos.scratch.supervisor import StartKernel
 from reitos.state.common import native_files
 from reitos.state.common.restored import failures_in, missing_of
 from reitos.state.idling.sandbox import Sandbox
@@ -50,8 +49,7 @@ def restore(job: dict[str, Any], shell: Any) -> dict[str, Any]:
     skipped = {path for paths in job["names"].values() for path in paths}
     fingerprints = {name: Fingerprint(name, values[name], skip=lambda path, _: path in skipped).tables()
                     for name in job["names"] if name in values}
-    # A kernel of an earlier release, which has outlived an upgrade, requires "notes".
-    return {"missing": missing_of(report) | failures_in(notes), "notes": notes, "fingerprints": fingerprints}
+    return {"missing": missing_of(report) | failures_in(notes), "fingerprints": fingerprints}
 
 
 def run_job(job: dict[str, Any], folder: str, start_kernel: StartKernel) -> dict[str, Any]:
@@ -70,14 +68,3 @@ def run_job(job: dict[str, Any], folder: str, start_kernel: StartKernel) -> dict
         return restore(job, app.shell)
     except BaseException as e:  # noqa: BLE001 - unpickling code may raise anything
         return {"error": f"{type(e).__name__}: {e}"}
-
-
-def main(job_fd: int, start_kernel: StartKernel) -> None:
-    """Serves a kernel of an earlier release: replaces the JSON job in that file by the result, and exits."""
-    try:
-        yield_to_parent()
-        job = json.loads(os.pread(job_fd, os.fstat(job_fd).st_size, 0))
-        os.ftruncate(job_fd, 0)
-        os.pwrite(job_fd, json.dumps(run_job(job, job["folder"], start_kernel)).encode(), 0)
-    finally:
-        os._exit(0)  # finalizers of the restored objects would delete what the kernel still uses

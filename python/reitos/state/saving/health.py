@@ -22,7 +22,6 @@ from typing import Any
 
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of, is_hidden
-from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Closed, sealed_json
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.mirror_lag import MirrorLag
@@ -140,7 +139,7 @@ class Health:
             if answer or has_ended:
                 self._queue.outcome.emit(save, answer.get("op") == "saved")
             if answer.get("op") == "failed":
-                self._on_unread_failure(save, answer["reason"], codes.of_message(answer, "reason"))
+                self._on_unread_failure(save, answer["reason"], answer.get("code"))
                 return  # later saves fail because of this one
             if not answer and has_ended and has_store_died and not save.can_resend:
                 self._on_unread_failure(save, self._queue.loss_reason, None)

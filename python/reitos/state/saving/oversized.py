@@ -139,7 +139,7 @@ class Oversized:
         self._omitted.clear()
         self._cells_to_report = 0
         if message.get("notice"):
-            self.on_notice(message["notice"], codes.of_message(message, "notice", "notice_code"))
+            self.on_notice(message["notice"], message.get("notice_code"))
 
     def on_space(self, free: int) -> None:
         was_asking, self._is_asking = self._is_asking, False

@@ -160,7 +160,7 @@ static void report_blocked_kernels(const struct cli *c, const char *path, json_t
     autojson json_t *status = NULL;
     struct err why = {0};
     if (api_call(c, "GET", path, NULL, &status, &why) < 0)
-        return; /* a 0.1.0 node reports only the count */
+        return; /* the reasons only add to the count */
     size_t i;
     json_t *k;
     json_array_foreach(json_object_get(status, "kernels"), i, k)

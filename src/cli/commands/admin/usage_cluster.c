@@ -50,8 +50,6 @@ static void add_node(struct merge *m, const json_t *node)
                              ? xasprintf("%.*s%s", (int)(port - address), address, broker)
                              : xstrdup(name);
     bool is_new = !json_object_get(m->logs, log);
-    if (!is_new && !json_get_bool(index, "footprints", 0)) /* an earlier release */
-        return;
     json_object_set_new(m->logs, log, json_true());
     json_object_set_new(m->nodes, name, json_boolean(is_new));
     if (is_new)

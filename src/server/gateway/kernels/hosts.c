@@ -91,7 +91,7 @@ static void on_probe(void *arg, const struct err *e, json_t *reply)
     h->probing = false;
     if (e && e->code == ERR_TIMEOUT)
         probe(h);
-    if (e && e->code != ERR_UNSUPPORTED) /* an older shim's refusal is an answer too */
+    if (e)
         return;
     list_foreach(it, kernels_list(h->gw))
     {
