@@ -2,6 +2,14 @@
 
 Each finding becomes a line of the plan, before any of the user's code has run or any file has been returned.
 Continuing as saved does not avoid such a line.
+
+Nothing here runs all checks, because each needs the savepoint loaded to another degree. Both ways to continue
+call each check_*() function, so a new one must be added to both:
+
+- restoring, in make_plan() and _restore_exactly() of continuation.py;
+- rebuilding, in begin() and _check() of rebuild/attempt.py.
+
+The last two functions are for a cell that is running. They record what check_newer_work() later finds.
 """
 
 from __future__ import annotations

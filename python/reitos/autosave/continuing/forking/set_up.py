@@ -30,11 +30,15 @@ def read_quoted(text: str) -> str:
 
 
 def _read_text(node: Node | None) -> str:
-    """Returns a plain value as it would appear in a file's name, or an empty string."""
+    """Returns a plain value as it would appear in a file's name, or an empty string.
+
+    A node comes from a scratch process, and has a string or a path only as the repr() that the plan shows.
+    """
     if node is None or node.form is not Form.PLAIN:
         return ""
     if match := TEXT.fullmatch(node.text):
         return str(ast.literal_eval(match[1]))
+    # A whole number in a name may as well be an epoch, as in model-3.pt, so moves.py never replaces one.
     return node.text if type(node.value) is float else ""
 
 

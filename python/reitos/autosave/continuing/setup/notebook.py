@@ -199,12 +199,24 @@ class NotebookChanges:
         """Returns the variables that are repeated or recomputed."""
         amender = self._amender
         selection = self._set_up.selection
+
+        # A repeated cell concerns the loop if it has made a variable that the loop depends on. An import
+        # does not count, since it makes nothing anew. All variables of such a cell stay as saved, so that
+        # they still fit each other.
         of_loop = {cell["version"] for name, cell in amender.repeated.items()
                    if name in selection.relevant
                    and not kinds.is_a(observer.saved.get(name), "builtins.module")}
         pinned = {name for name, cell in amender.repeated.items() if cell["version"] in of_loop}
+
+        # A variable that an amendment may change is no mere repetition, so the merge takes it.
         pinned -= variables_in(selection.changed)
-        pinned |= selection.recomputed & set(amender.repeated).union(*(each.binds for each in amender.added))
+
+        # But if the set-up runs again to compute it, the plan has the difference. The merge must then leave
+        # out the value that a repeated cell or an added statement has assigned.
+        assigned = set(amender.repeated).union(*(each.binds for each in amender.added))
+        pinned |= selection.recomputed & assigned
+
+        # Functions and classes hold no progress, so their present definitions are always merged.
         pinned.difference_update(*(each.binds for each in amender.in_copies + amender.added if each.is_code))
         return {name for name in pinned if not kinds.is_code(observer.present.get(name))}
 

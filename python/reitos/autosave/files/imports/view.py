@@ -1,8 +1,20 @@
 """The files as a repeated import sees them.
 
-What exists already is changed only in the overlay's upper folder. What does not exist is really created, since
-that destroys nothing, and native code or a program may have to read it. leftovers.py decides whether it stays.
-Caches, installed packages, lock files and devices are not part of the view.
+A write to an existing file goes to a copy in the overlay's upper folder, unless the file is too large to copy
+(see below). What does not exist is really created, since that destroys nothing, and native code or a program
+may have to read it. leftovers.py decides whether it stays. Caches, installed packages, lock files and devices
+are not part of the view.
+
+A file of more than overlay.COPY_BYTES_MAX is never copied. If the import truncates it, only appends to it or
+renames it, a private file takes its place, without the old contents. If the import opens it to change it in
+place, as with "r+" or SQLite, it gets the real file, and its writes are real: see to_change().
+
+The views inherit from each other, so a change here also applies to the last two:
+
+    Overlay     files/views/overlay.py                 No change is real.
+    View        this file                              For a repeated import.
+    FirstView   continuing/first_start/first_view.py   For the set-up of a rebuild.
+    RealView    continuing/setup/real_view.py          For a set-up that runs outside the sandbox.
 """
 
 from __future__ import annotations
@@ -86,12 +98,15 @@ class View(overlay.Overlay):
         return path
 
     def to_change(self, path: str) -> str:
+        """Returns the path of a file that keeps its contents, and may be changed."""
         real = self.to_read(path)
         if not os.path.lexists(real):  # the call fails, unless it creates the file
             return self.to_create(path)
         if self._is_real(path):
             return path
         if real == path and os.path.isfile(path) and os.path.getsize(path) > overlay.COPY_BYTES_MAX:
+            # Here a write really changes an older file. The import needs its contents, as of a database, and
+            # Overlay's refusal to copy it would fail an import that works in plain Python.
             return path
         return super().to_change(path)
 

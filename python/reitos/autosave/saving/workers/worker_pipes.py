@@ -88,11 +88,16 @@ class Direction:
     def peek(self) -> bytes | None:
         """Returns the unread messages, or None if a savepoint cannot hold them."""
         reader = self.reader.descriptor
-        if reader is None or hasattr(self.queue(), "task_done"):
+        if reader is None:
+            return None
+        # A JoinableQueue also counts its unfinished tasks, in a semaphore that discard() and reserve() do not
+        # adjust. With a wrong count, task_done() would raise an error, or join() would never return.
+        if hasattr(self.queue(), "task_done"):
             return None
         size = count_unread(reader)
         data = _peek_socket(reader, size) if self._is_socket else _peek_pipe(reader, size)
         count = _count_messages(data)
+        # Wait if a message is only partly written, or if a queue's thread has yet to write one.
         if not count or len(data) != size or self._count_queued() not in (None, count):
             return None
         return None if any(name in data for name in PROCESS_BOUND) else data
@@ -103,7 +108,7 @@ class Direction:
         left = len(data)
         while left:
             left -= len(os.read(self.reader.descriptor, left))
-        if queue := self.queue():
+        if queue := self.queue():  # its semaphore counts the free places, and get() would release one
             for _ in range(_count_messages(data) or 0):
                 queue._sem.release()
 
