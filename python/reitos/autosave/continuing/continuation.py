@@ -30,8 +30,7 @@ from reitos.autosave.records import markers
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.fork_point import ForkPoint
 from reitos.autosave.saving.running_cell import VARIABLE, RunningCell
-from reitos.autosave.saving.timeline.execution import key_of
-from reitos.autosave.saving.timeline.going_back import GoingBack
+from reitos.autosave.saving.timeline.execution import GoingBack, key_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common import continue_options
 from reitos.state.objects import findings, generators, restored_threads

@@ -1,1 +1,1 @@
-"""`reitos run --resume --from VERSION`: chooses the savepoint. timeline/going_back.py then goes back to it."""
+"""Chooses the savepoint for `reitos run --resume --from VERSION`. The class GoingBack then returns to it."""

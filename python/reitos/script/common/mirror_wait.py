@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from reitos.autosave.saving.timeline.going_back import Ask
+from reitos.autosave.saving.timeline.execution import Ask
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S

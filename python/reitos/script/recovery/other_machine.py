@@ -14,7 +14,7 @@ from dataclasses import astuple
 from typing import Any
 
 from reitos.autosave.files.inputs.arguments import masked
-from reitos.autosave.saving.timeline.going_back import Ask
+from reitos.autosave.saving.timeline.execution import Ask
 from reitos.carry.origin import Origin
 from reitos.carry.service import Carrier
 from reitos.script import report

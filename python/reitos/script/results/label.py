@@ -9,7 +9,7 @@ import time
 from dataclasses import asdict, astuple, dataclass
 from typing import Any
 
-from reitos.autosave.saving.timeline.going_back import Ask
+from reitos.autosave.saving.timeline.execution import Ask
 from reitos.carry.origin import Origin
 from reitos.state.daemon.link import Refusal
 

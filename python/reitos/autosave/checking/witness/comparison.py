@@ -28,7 +28,7 @@ from typing import NamedTuple
 from reitos.autosave.checking.witness import probes
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint, take
-from reitos.autosave.checking.witness.steps import Step, Witness
+from reitos.autosave.checking.witness.steps import StepRecord, Witness
 from reitos.autosave.checking.witness.volatile import Volatile
 
 LOSS = "loss"  # as a role
@@ -84,7 +84,7 @@ def _is_discrete(difference: Difference) -> bool:
     return difference.probe.role == probes.GENERATOR
 
 
-def _only_counts(step: Step, baseline: Fingerprint, value: Fingerprint) -> bool:
+def _only_counts(step: StepRecord, baseline: Fingerprint, value: Fingerprint) -> bool:
     """Returns whether the value is a single integer that may be a count of the steps."""
     if value.rounding or len(value.sums) != 1:
         return False
@@ -114,7 +114,7 @@ class Comparison:
         self.first_close: Difference | None = None
         self.has_evidence = False  # a value that the loop changes has been compared
 
-    def _note_changes(self, step: Step) -> None:
+    def _note_changes(self, step: StepRecord) -> None:
         series = self._witness.series[step.series]
         for index, value in step.values.items():
             probe = series.probes[index]
@@ -130,7 +130,7 @@ class Comparison:
                 self._trained_roles.add(probe.role)
                 self._owners.add(_owner_of(probe))
 
-    def _counts(self, difference: Difference, step: Step) -> bool:
+    def _counts(self, difference: Difference, step: StepRecord) -> bool:
         probe = difference.probe
         if probe.role in (LOSS, probes.PARAMETER, probes.BATCH):
             return True
@@ -151,7 +151,7 @@ class Comparison:
         """Returns False for a number beside changing weights, which may be a time that was not recognized."""
         return difference.probe.role not in (probes.CARRIED, probes.OTHER) or not self._trained_roles
 
-    def _pair_values(self, old: Step, new: Step) -> list[Difference]:
+    def _pair_values(self, old: StepRecord, new: StepRecord) -> list[Difference]:
         series = self._witness.series[old.series]
         pairs = [Difference(series.probes[index], series.baseline[index], old.values[index], new.values[index])
                  for index in old.values if index in new.values]
@@ -161,7 +161,7 @@ class Comparison:
         # A value that is on another kind of device now has been read at other elements.
         return [pair for pair in pairs if pair.old.is_on_device == pair.new.is_on_device]
 
-    def add(self, old: Step, new: Step) -> None:
+    def add(self, old: StepRecord, new: StepRecord) -> None:
         """Compares one repeated step, unless an earlier one has differed."""
         if self.first_difference:
             return

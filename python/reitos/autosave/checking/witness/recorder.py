@@ -29,7 +29,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.checking.witness import observation, places, probes, steps, storage
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Hop, Position, Route
-from reitos.autosave.checking.witness.steps import Series, Step
+from reitos.autosave.checking.witness.steps import Series, StepRecord
 from reitos.autosave.frames import call_stack, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.patches.patching import is_from_signal_handler
@@ -301,9 +301,9 @@ class Recorder:
             return
         series = self._series[index]
         with saving_quietly():
-            step = Step(index, passes, position, time.monotonic() - self._started,
-                        observation.read_values(levels, series.probes, self._read[index]),
-                        self._read_loss(levels), observation.has_own_threads())
+            step = StepRecord(index, passes, position, time.monotonic() - self._started,
+                              observation.read_values(levels, series.probes, self._read[index]),
+                              self._read_loss(levels), observation.has_own_threads())
         self._append(steps.step_line(step, series))
         self._count += 1
         execution = self._cell.execution
@@ -314,7 +314,7 @@ class Recorder:
             self._append(steps.mark_line(steps.INCOMPLETE))
             self.close()
 
-    def _narrow(self, step: Step) -> None:
+    def _narrow(self, step: StepRecord) -> None:
         """Reads only some of the arrays from now on, and prefers those that have changed."""
         series = self._series[step.series]
         read = self._read[step.series]

@@ -13,7 +13,7 @@ from reitos.wording.messages import message
 DIGITS = 4, 8, 17
 
 
-class Place(NamedTuple):
+class StepLabel(NamedTuple):
     steps: int  # since the savepoint
     counters: str  # as in "epoch=3 step=120"; may be empty
 
@@ -61,7 +61,7 @@ class Results(NamedTuple):
     def without_comparison(self) -> Verification:
         return Verification(NOT_VERIFIED, message("witness-not-reached"))
 
-    def of_match(self, comparison: Comparison, place: Place, is_complete: bool) -> Verification:
+    def of_match(self, comparison: Comparison, place: StepLabel, is_complete: bool) -> Verification:
         """Returns the result of a comparison that has found no difference that counts."""
         matched = _count(place.steps, is_complete)
         if not comparison.has_evidence:
@@ -71,7 +71,7 @@ class Results(NamedTuple):
             return Verification(CLOSE, text, place.steps)
         return Verification(VERIFIED, message("witness-verified", matched=matched), place.steps)
 
-    def of_difference(self, difference: Difference, place: Place, is_decisive: bool) -> Verification:
+    def of_difference(self, difference: Difference, place: StepLabel, is_decisive: bool) -> Verification:
         step = place.describe()
         if self.has_changes:
             text = message("witness-changed", step=step, difference=_describe(difference))
@@ -79,7 +79,7 @@ class Results(NamedTuple):
         text = message("witness-differs", step=step, difference=_describe(difference))
         return Verification(DIFFERS, text, place.steps, is_decisive=is_decisive)
 
-    def of_damage(self, name: str, loss: float, worst: float, place: Place) -> Verification:
+    def of_damage(self, name: str, loss: float, worst: float, place: StepLabel) -> Verification:
         text = message("witness-damage", step=place.describe(), name=name, new=f"{loss:.4g}",
                        old=f"{worst:.4g}")
         return Verification(DIFFERS, text, place.steps, has_stopped=True)

@@ -29,7 +29,7 @@ class Series:
 
 
 @dataclass
-class Step:
+class StepRecord:
     """One pass of a loop. It is known by `passes` if it has that, and otherwise by `position`."""
 
     series: int
@@ -45,7 +45,7 @@ class Step:
 class Witness:
     loss_name: str = ""
     series: list[Series] = field(default_factory=list)
-    steps: list[Step] = field(default_factory=list)
+    steps: list[StepRecord] = field(default_factory=list)
     marks: set[str] = field(default_factory=set)
 
 
@@ -70,7 +70,7 @@ def series_line(series: Series) -> str:
     return _line(route=series.route, probes=series.probes, baseline=series.baseline, loss=series.loss)
 
 
-def step_line(step: Step, series: Series) -> str:
+def step_line(step: StepRecord, series: Series) -> str:
     values = {index: UNCHANGED if value == series.baseline[index] else value
               for index, value in step.values.items()}
     return _line(series=step.series, passes=step.passes, position=step.position, seconds=round(step.seconds, 3),
@@ -94,15 +94,15 @@ def _read_series(record: dict[str, Any]) -> Series:
     return Series(tuple(Hop(*hop) for hop in record["route"]), probes, baseline, _read_loss(record))
 
 
-def _read_step(record: dict[str, Any], witness: Witness) -> Step:
+def _read_step(record: dict[str, Any], witness: Witness) -> StepRecord:
     baseline = witness.series[record["series"]].baseline
     values = {}
     for index, fields in record["values"].items():
         earlier = baseline[int(index)]
         values[int(index)] = earlier if fields == UNCHANGED and earlier else _read_fingerprint(fields)
     position = None if record["position"] is None else tuple(record["position"])
-    return Step(record["series"], record["passes"], position, float(record["seconds"]), values,
-                _read_loss(record), bool(record["threads"]))
+    return StepRecord(record["series"], record["passes"], position, float(record["seconds"]), values,
+                      _read_loss(record), bool(record["threads"]))
 
 
 def _add_line(witness: Witness, record: dict[str, Any]) -> None:

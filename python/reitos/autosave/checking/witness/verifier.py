@@ -29,8 +29,8 @@ from reitos.autosave.checking.witness.comparison import Comparison, LossWatch
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Position, Route
 from reitos.autosave.checking.witness.recorder import NEAR_STEPS
-from reitos.autosave.checking.witness.results import Place, Results
-from reitos.autosave.checking.witness.steps import Step
+from reitos.autosave.checking.witness.results import StepLabel, Results
+from reitos.autosave.checking.witness.steps import StepRecord
 from reitos.autosave.frames import progress, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.records.verification import PENDING, Verification
@@ -88,7 +88,7 @@ class Verifier:
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
-        self._place = Place(0, "")  # of the last compared step
+        self._place = StepLabel(0, "")  # of the last compared step
         self._is_complete = steps.INCOMPLETE not in self._witness.marks
 
         self._started = 0.0
@@ -268,15 +268,16 @@ class Verifier:
         self._waiting = [step for step in self._waiting
                          if step.passes is not None or self._witness.series[step.series].route != route]
 
-    def _compare(self, old: Step, levels: list[Level]) -> None:
+    def _compare(self, old: StepRecord, levels: list[Level]) -> None:
         if not observation.await_devices():
             return
         series = self._witness.series[old.series]
         self._library_texts = [level.definition.text for level in levels
                                if level.definition and not is_own_module(level.frame.f_globals.get("__name__"))]
         with saving_quietly():
-            new = Step(old.series, old.passes, places.position_of(levels), 0,
-                       observation.read_values(levels, series.probes, old.values), self._read_loss(old, levels))
+            new = StepRecord(old.series, old.passes, places.position_of(levels), 0,
+                             observation.read_values(levels, series.probes, old.values),
+                             self._read_loss(old, levels))
         if None not in (new.position, old.position) and new.position != old.position:
             self._give_up_positions(series.route)  # a plan or a restored iterator has shifted them
         self._place = self._describe_place(levels)
@@ -287,7 +288,7 @@ class Verifier:
                                                       self._comparison.is_decisive(difference)))
         self._watch_loss(new.loss, levels)
 
-    def _read_loss(self, old: Step, levels: list[Level]) -> float | None:
+    def _read_loss(self, old: StepRecord, levels: list[Level]) -> float | None:
         """Returns the loss of the step that repeats `old`, or None if the two cannot be compared.
 
         A savepoint leaves out a library's local variable that is never read again, such as Trainer's last loss.
@@ -303,8 +304,8 @@ class Verifier:
         """Returns the passes of the busiest loop. Nested ones pass their boundaries in the same step."""
         return max(self._passes.values(), default=0)
 
-    def _describe_place(self, levels: list[Level]) -> Place:
-        return Place(self._count_steps(), progress.describe_counters(levels))
+    def _describe_place(self, levels: list[Level]) -> StepLabel:
+        return StepLabel(self._count_steps(), progress.describe_counters(levels))
 
     def _watch_loss(self, loss: float | None, levels: list[Level]) -> None:
         if not self._may_stop or not self._losses.shows_damage(loss):

@@ -1,7 +1,6 @@
 module_files = files(
   '__init__.py',
   'execution.py',
-  'going_back.py',
   'savepoints.py',
 )
 foreach f : module_files

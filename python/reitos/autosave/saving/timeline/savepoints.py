@@ -16,8 +16,14 @@ from reitos.autosave.records import markers, verdict, ways
 from reitos.autosave.records.command import INEXACT, is_command
 from reitos.autosave.records.verification import Verification
 from reitos.autosave.records.ways import Gaps
-from reitos.autosave.saving.timeline.execution import Execution, key_of, left_name, savepoint_names
-from reitos.autosave.saving.timeline.going_back import Ask, GoingBack
+from reitos.autosave.saving.timeline.execution import (
+    Ask,
+    Execution,
+    GoingBack,
+    key_of,
+    left_name,
+    savepoint_names,
+)
 from reitos.resources import resource_requests
 from reitos.state.common import continue_options
 from reitos.state.common.timeline import Point

@@ -190,7 +190,8 @@ class Responder:
                 return DONE, self._write(*argument)
             import_package(self._folders)
             from reitos.autosave.saving.workers import worker_state
-            return worker_state.answer(argument, sys._getframe())
+            is_done, content = worker_state.answer(argument, sys._getframe())
+            return DONE if is_done else FAILED, content
         except Exception as error:  # noqa: BLE001 - the parent reports it, and the worker must go on
             return FAILED, {"text": f"{type(error).__name__}: {error}"}
 

@@ -17,7 +17,7 @@ import weakref
 from typing import Any
 
 import reitos
-from reitos.autosave.saving.workers import worker_link
+from reitos.autosave.saving.workers import LINK_ATTRIBUTE, worker_link
 from reitos.autosave.saving.workers.worker_link import ACTIVE, ATTACHED, INTERRUPTED, Link
 from reitos.patches.patching import Patch
 
@@ -26,7 +26,6 @@ OWNERS = ("multiprocessing.pool", "multiprocessing.managers", "concurrent.future
           "torch.utils.data.", "torchdata.", "torch.multiprocessing.spawn", "torch.distributed.",
           "torch._inductor.", "wandb.", "tensorboardX.", "reitos.script.")
 PLUMBING = "multiprocessing.", "reitos.patches.", "reitos.autosave."
-ATTRIBUTE = "_reitos_link"
 IN_SPAWNED_WORKER = "__import__('runpy').run_path(path)['attach'](end.detach(), folders)"
 # An entry of /proc/PID/smaps for shared memory, other than a semaphore, that the process has touched.
 USED_SHARED_MEMORY = re.compile(
@@ -171,7 +170,7 @@ class _ChildEnd:
 
 
 def _attach_forked(process: Any, *args: object, **options: object) -> None:
-    if child := vars(process).pop(ATTRIBUTE, None):
+    if child := vars(process).pop(LINK_ATTRIBUTE, None):
         child.parents.close()
         worker_link.attach(child.end.detach(), [*reitos.__path__])
 
@@ -202,7 +201,7 @@ def install(module: Any) -> None:
         target, child = type(process).__name__, None
         with STARTS.recording():
             target = _name_target(process)
-            child = vars(process)[ATTRIBUTE] = _ChildEnd(*socket.socketpair())
+            child = vars(process)[LINK_ATTRIBUTE] = _ChildEnd(*socket.socketpair())
         try:
             plain_start(process)
             with STARTS.recording():
@@ -211,7 +210,7 @@ def install(module: Any) -> None:
                 prune(replaced=target)
         finally:
             if child:
-                del vars(process)[ATTRIBUTE]
+                del vars(process)[LINK_ATTRIBUTE]
                 child.end.close()
                 child.parents.close()
 

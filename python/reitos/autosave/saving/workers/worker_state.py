@@ -22,8 +22,7 @@ from typing import Any, NamedTuple, TypedDict
 
 from reitos import _state, random_generators
 from reitos.autosave import NotResumable
-from reitos.autosave.saving.workers import worker_images, worker_registry
-from reitos.autosave.saving.workers.worker_link import DONE, FAILED
+from reitos.autosave.saving.workers import LINK_ATTRIBUTE, worker_images
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import class_name, find, is_a, python_class
 from reitos.state.common.user_code import own_modules
@@ -39,7 +38,7 @@ VISITS_MAX = 5_000_000
 WAITS = "multiprocessing.connection", "multiprocessing.queues"
 STARTER = "multiprocessing.process"
 PROCESS_ATTRIBUTES = {"_identity", "_config", "_parent_pid", "_parent_name", "_popen", "_closed", "_target",
-                      "_args", "_kwargs", "_name", worker_registry.ATTRIBUTE}
+                      "_args", "_kwargs", "_name", LINK_ATTRIBUTE}
 FILES = io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom
 CALLING_ITERATOR = type(iter(int, 0))
 EVALUATED_FIRST = {**FIRST_PART, ast.While: "test", ast.Match: "subject", ast.BoolOp: "values"}
@@ -73,7 +72,7 @@ def _find_opened(path: Sequence[ast.AST]) -> ast.stmt | None:
     return None
 
 
-class Place(NamedTuple):
+class Holder(NamedTuple):
     """Where a value is held. `held` has the value, or is empty."""
 
     held: tuple[Any, ...]
@@ -112,14 +111,14 @@ class Call:
             if keeps_all or name in self._live or "__" in name or name in code.co_cellvars + code.co_freevars:
                 yield slot, name
 
-    def variable(self, slot: int) -> Place:
+    def variable(self, slot: int) -> Holder:
         write = functools.partial(_state.set_frame_slot, self.frame, slot)
-        return Place(_state.frame_slot(self.frame, slot), write)
+        return Holder(_state.frame_slot(self.frame, slot), write)
 
-    def operand(self, index: int) -> Place:
+    def operand(self, index: int) -> Holder:
         value, slot = self._stack.values[index], self._stack.slots.get(index)
         if slot is None:  # a pending method stays, so the object that it belongs to must be loaded in place
-            return Place((value.__self__,) if hasattr(value, "__self__") else (), self._refuse_receiver)
+            return Holder((value.__self__,) if hasattr(value, "__self__") else (), self._refuse_receiver)
 
         def write(new: object) -> None:
             _state.set_frame_slot(self.frame, slot, new)
@@ -127,7 +126,7 @@ class Call:
             if is_iterator and frame_reader.ITERATOR_SLOTS > 1:
                 _state.set_frame_slot(self.frame, slot + 1)  # see frame_reader.read_iterator()
 
-        return Place((value,), write)
+        return Holder((value,), write)
 
     def _refuse_receiver(self, new: object) -> None:
         raise self._refusal()
@@ -152,7 +151,7 @@ def _list_calls(innermost: types.FrameType) -> list[Call]:
     return calls[::-1]
 
 
-class Search(Reachable):
+class GlobalsSearch(Reachable):
     """Also records the globals that the user's code reads. Functions that were sent by value have their own."""
 
     def __init__(self) -> None:
@@ -173,8 +172,8 @@ class Search(Reachable):
         super().add_variables(names, scope, label)
 
 
-def _entry(scope: dict[str, Any], name: str) -> Place:
-    return Place((scope[name],) if name in scope else (), functools.partial(scope.__setitem__, name))
+def _entry(scope: dict[str, Any], name: str) -> Holder:
+    return Holder((scope[name],) if name in scope else (), functools.partial(scope.__setitem__, name))
 
 
 class Variables:
@@ -183,7 +182,7 @@ class Variables:
     def __init__(self, calls: list[Call]) -> None:
         self._calls = calls
         self._process = multiprocessing.current_process()
-        self._search = Search()
+        self._search = GlobalsSearch()
         self.keys: dict[str, Key] = {}  # by a name for messages
         for depth, call in enumerate(calls):
             self._search.add_code(call.frame.f_code, call.frame.f_globals, call.name)
@@ -214,7 +213,7 @@ class Variables:
             for attribute, _ in modules.attributes(owner) if is_a(owner, type) else modules.remembered(owner):
                 self._add(f"{module}.{name}.{attribute}", (MEMBER, module, name, attribute))
 
-    def locate(self, key: Key) -> Place:
+    def locate(self, key: Key) -> Holder:
         """The key may be that of another worker."""
         if key[0] == LOCAL:
             return self._calls[key[1]].variable(key[2])
@@ -227,7 +226,7 @@ class Variables:
         importlib.import_module(key[1])
         owner = find(key[1], key[2])
         held = (getattr(owner, key[3]),) if hasattr(owner, key[3]) else ()
-        return Place(held, functools.partial(setattr, owner, key[3]))
+        return Holder(held, functools.partial(setattr, owner, key[3]))
 
     def flush_logs(self) -> list[str]:
         """Writes out the files that the worker can reach. Returns the paths of those that only grow."""
@@ -273,13 +272,16 @@ def _load(calls: list[Call], saved: SavedWorker) -> list[str]:
     return saved["gaps"]
 
 
-def answer(request: dict[str, Any], innermost: types.FrameType) -> tuple[str, object]:
-    """Returns the worker's state, or loads the one in the request. `innermost` is a frame of worker_link.py."""
+def answer(request: dict[str, Any], innermost: types.FrameType) -> tuple[bool, object]:
+    """Saves the worker's state, or loads the one in the request. `innermost` is a frame of worker_link.py.
+
+    Returns True with the saved state or the loaded one's gaps, or False with the record of a refusal.
+    """
     try:
         if multiprocessing.active_children():
             raise NotResumable(message("worker-has-workers"))
         worker_images.find_own_modules(request["library_folders"])
         calls = _list_calls(innermost)
-        return DONE, _load(calls, request["state"]) if "state" in request else _save(calls)
+        return True, _load(calls, request["state"]) if "state" in request else _save(calls)
     except NotResumable as error:
-        return FAILED, to_record(reason_of(error))
+        return False, to_record(reason_of(error))
