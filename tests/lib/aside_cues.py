@@ -48,7 +48,7 @@ def report():
     """Signals `offers`, or the code of the running cell's obstacle."""
     cell = service._active
     if is_set("trusting") and cell.execution.where:
-        cell.protection.rehearsals.has_unchecked_classes = lambda: False
+        cell.rehearsals.has_unchecked_classes = lambda: False
         cell.protection.on_continued()
     obstacle = cell.preemption.find_obstacle()
     signal("offers" if obstacle is None else getattr(obstacle, "code", "other"))

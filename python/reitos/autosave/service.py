@@ -33,7 +33,7 @@ from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import command, ways
 from reitos.autosave.records.command import Command
 from reitos.autosave.saving.running_cell import RunningCell
-from reitos.autosave.saving.stopping import before_pause, interrupt_reach, interruption
+from reitos.autosave.saving.stopping import interrupt_reach, interruption, parking
 from reitos.autosave.saving.timeline.execution import AutosaveRecord
 from reitos.autosave.saving.timeline.savepoints import Autosave, Savepoints, describe_failure
 from reitos.autosave.saving.timing.durability import WriteTerms
@@ -411,7 +411,7 @@ class Autosaver:
             cell.poll()
         self._polls_for_pause = cell.pause_delay.is_requested or cell.parking.is_offered
         if self._polls_for_pause:
-            self._host.timer.call_later(before_pause.POLL_S, self._poll_for_pause, cell)
+            self._host.timer.call_later(parking.POLL_S, self._poll_for_pause, cell)
 
     @staticmethod
     def _add_step_hook() -> None:

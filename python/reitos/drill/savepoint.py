@@ -163,7 +163,7 @@ class DrillSavepoint:
         verdict = cell.execution.verdict
         if cell.ranks and not cell.ranks.can_save() and verdict and not verdict.is_protected:
             return verdict.why, 0
-        obstacle = cell.loop_obstacle or cell.execution.obstacle
+        obstacle = cell.obstacles.of_loop or cell.execution.obstacle
         if not obstacle or has_code(obstacle, protection.BUSY_CODES):
             return "", 0
         if has_code(obstacle, protection.LASTING_CODES):

@@ -12,7 +12,6 @@ NAMES = """
     autosave.checking.witness.places
     autosave.checking.witness.recorder
     autosave.checking.witness.steps
-    autosave.checking.witness.storage
     autosave.clocks.moments
     autosave.continuing.corrections.policy
     autosave.files.checks.replaced_outputs

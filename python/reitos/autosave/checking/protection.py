@@ -23,10 +23,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from reitos import _state
+from reitos.autosave.checking.reach.obstacle_log import ObstacleLog
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.checking.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.checking.run_warnings import RunWarnings
 from reitos.autosave.frames import call_stack
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import verdict, ways
 from reitos.autosave.records.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
 from reitos.resources import gate
@@ -40,7 +42,7 @@ from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message
 
 if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
+    from reitos.autosave.saving.gaps.service import Rebuilding
 
 SWITCH = "REITOS_PROTECTION_CHECKS"
 OVERDUE_INTERVALS = 2
@@ -95,21 +97,28 @@ def _is_long_ago(moment: float, interval: float) -> bool:
 class Protection:
     """Methods are for any thread, except where noted."""
 
-    def __init__(self, cell: RunningCell, queue: SaveQueue, saver: Saver) -> None:
-        self._cell = cell
-        self._execution = cell.execution
+    def __init__(self, context: CellContext, queue: SaveQueue, saver: Saver, obstacles: ObstacleLog,
+                 rebuilding: Rebuilding, rehearsals: Rehearsals) -> None:
+        self._is_script = context.host.is_script
+        self._notices = context.notices
+        self._code = context.code
+        self._execution = context.execution
+        self._schedule = context.schedule
+        self._activity = context.activity
         self._queue = queue
         self._saver = saver
-        self.warnings = RunWarnings(cell.host)
-        self.rehearsals = Rehearsals(cell, queue, saver)
+        self._obstacles = obstacles
+        self._rebuilding = rebuilding
+        self._rehearsals = rehearsals
+        self.warnings = RunWarnings(context.host)
         self.list_programs: Callable[[], list[str]] = list  # the keys of the runs in the cell's `!command`
         self._started = time.monotonic()
-        self._saved_at = self._started
+        self._saved_at = self._started  # of the last savepoint, or of the last poll that excused its absence
         self._outside_loops_at = -math.inf  # when a poll last found the run there, while a savepoint was due
         self._cause: str | None = None  # why a savepoint is overdue or inexact
         self._has_stopped_saving = False
-        self._of_children: list[Verdict] = []
-        self._stored: Verdict | None = None
+        self._of_children: list[Verdict] = []  # of the programs that the cell waits for
+        self._stored: Verdict | None = None  # the last one that was written to the data folder
         self._gap_topics: set[str] = set()  # of the warnings that a savepoint is missing
         self._had_gaps = False  # at the last savepoint
         self._is_closed = False
@@ -125,22 +134,22 @@ class Protection:
         self.warnings.withdraw(list(self._gap_topics))
         if caveat and continue_options.INEXACT not in continue_options.chosen():
             self.warnings.show("caveat", message("savepoints-need-consent", why=caveat), caveat)
-        elif self._gap_topics and self._cell.host.is_script and is_enabled():
+        elif self._gap_topics and self._is_script and is_enabled():
             self.warnings.show("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
 
     def _review_way(self) -> None:
         """Makes the verdict say that the run would be rebuilt, for as long as its savepoints have gaps."""
         execution = self._execution
-        gaps, why = execution.gaps, self._cell.rebuilding.reason
+        gaps, why = execution.gaps, self._rebuilding.reason
         if gaps:
             why = gaps.why
             if len(gaps.names) > 1:
                 why = message("gaps-named", why=why, names=abridged(list(gaps.names)))
             execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, gaps.cells), rebuilds=True)
-            if not self._cell.rebuilding.reason:
+            if not self._rebuilding.reason:
                 self.warnings.show("gaps", execution.loaded.describe())
         elif why and code_of(why) in DISTRUST_CODES:
-            why = ways.name_cells(why, self._cell.rebuilding.cells)
+            why = ways.name_cells(why, self._rebuilding.cells)
             execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)
         elif self._had_gaps:
             execution.loaded = None
@@ -148,22 +157,23 @@ class Protection:
 
     def _is_rehearsed(self) -> bool:
         """Returns False if a rehearsal, which restores, could not change the way that the run would take."""
-        return not self._had_gaps and code_of(self._cell.rebuilding.reason) not in DISTRUST_CODES
+        return not self._had_gaps and code_of(self._rebuilding.reason) not in DISTRUST_CODES
 
     def on_attempt(self) -> None:
         """Call it after anything that may have found an obstacle."""
-        cell = self._cell
         obstacle = self._execution.obstacle
-        if not cell.host.is_script or not obstacle or not has_code(obstacle, LASTING_CODES):
+        if not self._is_script or not obstacle or not has_code(obstacle, LASTING_CODES):
             return
-        if cell.ranks or not cell.schedule.requested:  # otherwise script/children/parent.py gives the notice
+        # A parent requests a savepoint before it starts its children, and reports a failure of that itself
+        # (script/children/parent.py).
+        if self._execution.ranks or not self._schedule.requested:
             self.report(obstacle)
 
     def on_continued(self) -> None:
         """Records that this process has loaded the savepoint, which overrules an earlier failure."""
         execution = self._execution
         self._started = self._saved_at = time.monotonic()
-        if self._cell.rebuilding.reason:
+        if self._rebuilding.reason:
             self._review_way()
         elif execution.where is not None:
             execution.loaded = Verdict(CHECKED, "", execution.where, execution.continued_from)
@@ -186,7 +196,7 @@ class Protection:
 
     def close(self) -> None:
         self._is_closed = True
-        self.rehearsals.close()
+        self._rehearsals.close()
 
     # ---- missing savepoints ----
 
@@ -199,7 +209,7 @@ class Protection:
         execution = self._execution
         if execution.where:
             notice = message("savepoint-overdue", time=execution.time, why=why)
-        elif self._cell.host.is_script:
+        elif self._is_script:
             notice = message("no-savepoint", why=why)
         elif isinstance(why, Inexact):
             notice = message("savepoints-inexact", why=why)
@@ -219,12 +229,11 @@ class Protection:
         self.warnings.mute(topic_of(why))
 
     def _is_overdue(self) -> bool:
-        schedule = self._cell.schedule
-        interval = schedule.interval
+        interval = self._schedule.interval
         if self._execution.where and not self._execution.obstacle:
-            if self._queue.waiting and self._cell.is_held_up_by_store:
+            if self._queue.waiting and self._activity.is_held_up_by_store:
                 return False  # long_interval.py reports a slow disk
-            interval = schedule.expected_interval()
+            interval = self._schedule.expected_interval()
         return _is_long_ago(self._saved_at, interval)
 
     def _is_importing(self, frame: types.FrameType) -> bool:
@@ -235,53 +244,52 @@ class Protection:
 
     def _note_place(self) -> None:
         """Records whether the run has yet to enter a loop, once a savepoint is due."""
-        cell = self._cell
-        if time.monotonic() - self._saved_at >= cell.schedule.interval and not cell.is_in_loop():
+        if time.monotonic() - self._saved_at >= self._schedule.interval and not self._activity.is_in_loop():
             self._outside_loops_at = time.monotonic()
 
     def _find_cause(self, wait: str) -> str:
         """Returns why there is no savepoint. `wait` is the obstacle if the main thread waits for a process."""
-        cell = self._cell
         last = self._execution.obstacle
         if last and code_of(last) in WAIT_CODES:
             last = None  # that wait may have ended
-        if not cell.is_in_loop():
-            return cell.command_obstacle or wait or last or call_stack.NO_LOOP
-        obstacle = cell.command_obstacle or cell.loop_obstacle or wait or last
+        if not self._activity.is_in_loop():
+            return self._activity.command_obstacle or wait or last or call_stack.NO_LOOP
+        obstacle = self._activity.command_obstacle or self._obstacles.of_loop or wait or last
         if not obstacle or code_of(obstacle) in LONG_STEP_CODES:
             return message("iteration-not-ended")
         return obstacle
 
     def _report_overdue(self, wait: str) -> None:
         why = self._find_cause(wait)
-        is_loop_new = not _is_long_ago(self._outside_loops_at, self._cell.schedule.interval)
+        is_loop_new = not _is_long_ago(self._outside_loops_at, self._schedule.interval)
         if is_loop_new and code_of(why) == "iteration-not-ended":
             return  # the time went into what came before the loop
         if not is_enabled():
             if code_of(why) in BUSY_CODES:
                 return
-            if self._execution.where and not self._cell.host.is_script:
+            if self._execution.where and not self._is_script:
                 return
         self.report(why)
 
     # ---- the timer ----
 
     def poll(self) -> None:
-        cell = self._cell
+        """Reports an overdue savepoint, advances the rehearsal, and updates the verdict."""
         frame = _state.current_frames().get(threading.main_thread().ident or 0)
-        if self._is_closed or cell.is_engaged or cell.code.root is None or frame is None:
+        if self._is_closed or self._activity.is_engaged or self._code.root is None or frame is None:
             return
         wait = call_stack.find_wait_for_children(frame)
         is_excused = self._is_importing(frame) or _waits_for_user(frame)
         del frame  # its function may return while this thread reads files, and its variables must die then
         self._of_children = self._read_children(wait)
         self._note_place()
-        if is_excused or self._children_save(wait) or gate.is_waiting() or cell.schedule.is_held:
+        # No savepoint is expected in these states, so their time does not count towards an overdue one.
+        if is_excused or self._children_save(wait) or gate.is_waiting() or self._schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait)
         if self._has_lasted() and is_enabled() and self._is_rehearsed():
-            if outcome := self.rehearsals.poll():
+            if outcome := self._rehearsals.poll():
                 self._on_rehearsed(outcome)
         self._update()
 
@@ -304,12 +312,12 @@ class Protection:
         """Returns whether the next savepoint is up to other processes, which give their own notices."""
         if wait == call_stack.FOR_SAVING_RANKS:
             return True
-        obstacle = self._cell.command_obstacle
+        obstacle = self._activity.command_obstacle
         return bool(self._of_children) and (not obstacle or code_of(obstacle) in BUSY_CODES)
 
     def _on_rehearsed(self, outcome: Verdict) -> None:
         had_failed = self._execution.failure is not None and not self._of_children
-        if outcome.state == FAILED and self._cell.rebuilding.is_possible and self._cell.host.is_script:
+        if outcome.state == FAILED and self._rebuilding.is_possible and self._is_script:
             why = message("restoring-fails", why=outcome.why)
             outcome = outcome._replace(state=UNCHECKED, why=why, rebuilds=True)
         self._execution.loaded = outcome
@@ -317,7 +325,7 @@ class Protection:
         if not outcome.is_protected:
             notice = message("check-failed", why=outcome.why, advice=verdict.advise(outcome.why))
             self.warnings.show(topic_of(outcome.why), notice, message("restoring-fails", why=outcome.why))
-        elif had_failed or (outcome.state == UNCHECKED and self._cell.host.is_script):
+        elif had_failed or (outcome.state == UNCHECKED and self._is_script):
             self.warnings.show(outcome.state, outcome.describe())
 
     # ---- the verdict ----
@@ -332,7 +340,7 @@ class Protection:
         complaint = self._queue.complaint or self._queue.unread_failure
         if complaint and self._execution.has_saved:
             found.append(Verdict(UNPROTECTED, message("state-unsaved", why=complaint)))
-        delay = self.rehearsals.delay if is_enabled() else message("check-off")
+        delay = self._rehearsals.delay if is_enabled() else message("check-off")
         found.append(self._execution.loaded or Verdict(UNCHECKED, delay))
         worst = min(found, key=lambda each: verdict.WORST_FIRST.index(each.state))
         if worst.is_protected and not has_savepoint:
@@ -345,11 +353,12 @@ class Protection:
         return found.state != UNCHECKED or self._has_lasted()  # short runs are spared the file
 
     def _update(self) -> None:
+        """Publishes the present verdict. It is decided again under the lock, which most calls do not need."""
         execution = self._execution
         found = self._decide()
         if found == execution.verdict and not self._needs_storing(found):
             return
-        with self._cell.files.unobserved():  # its lock also keeps two threads from storing in the wrong order
+        with execution.files.unobserved():  # its lock also keeps two threads from storing in the wrong order
             before = execution.verdict
             found = execution.verdict = self._decide()
             if found and self._needs_storing(found):
@@ -357,6 +366,6 @@ class Protection:
                 try:
                     verdict.stored.write(execution.key, found)
                 except OSError as error:
-                    self._cell.notices.log(f"cannot store whether the run is protected: {error}")
+                    self._notices.log(f"cannot store whether the run is protected: {error}")
         if found != before:
             self._saver.status_changed.emit()

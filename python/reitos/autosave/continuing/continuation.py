@@ -287,7 +287,9 @@ class _Attempt:
 
     def read_witness(self) -> None:
         """Reads the record of the steps that the first attempt took after the savepoint."""
-        self._verifier = Verifier(self._cell, self._autosave, self._cell.witness.store)
+        cell = self._cell
+        self._verifier = Verifier(cell.context, self._autosave, cell.witness.store, cell.witness.report,
+                                  cell.stop_at_boundary)
 
     def _load(self) -> None:
         autosave = self._autosave
@@ -370,7 +372,7 @@ class _Attempt:
             self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
         if self._downtime.has_moved:
             saver.state.note_code(None)  # the cell's code does not show these changes
-        cell.protection.rehearsals.inherited = running.get("checked_classes", [])
+        cell.rehearsals.inherited = running.get("checked_classes", [])
         saver.coalescer.note_continued(running.get("includes", []))
         self._notes += report.describe_applied(self._plan)  # last, so it hides no warning
         output.begin(self._autosave, running.get("transcript"), self._notes)

@@ -4,6 +4,7 @@ module_files = files(
   'call_stack.py',
   'cell_code.py',
   'constants.py',
+  'context.py',
   'displays.py',
   'lightning_display.py',
   'live_counters.py',

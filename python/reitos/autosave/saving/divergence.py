@@ -18,18 +18,16 @@ from __future__ import annotations
 import contextlib
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from reitos import _state
 from reitos.autosave import NotResumable
 from reitos.autosave.frames import call_stack, live_counters
 from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.context import CellContext
 from reitos.patches.patching import is_from_signal_handler
 from reitos.state.daemon import sender
 from reitos.wording.messages import message
-
-if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
 
 ITERATIONS = 10  # with a loss that is not finite
 SLOW_ITERATIONS, SLOW_S = 3, 600  # fewer suffice after this many seconds
@@ -40,9 +38,12 @@ RECHECK_S = 60  # while the weights are finite
 class Divergence:
     """Sets `divergence` of one cell's execution. For the main thread, except poll()."""
 
-    def __init__(self, cell: RunningCell) -> None:
-        self._cell = cell
-        self._execution = cell.execution
+    def __init__(self, context: CellContext) -> None:
+        self._host = context.host
+        self._notices = context.notices
+        self._code = context.code
+        self._execution = context.execution
+        self._activity = context.activity
         self._loss: dict[str, Any] | None = None  # the first one that was not finite
         self._positions: list[str] = []  # at which it has not been since
         self._turn: int | None = None  # of a loop that may be a sweep
@@ -57,7 +58,7 @@ class Divergence:
         from reitos.autosave.frames import loss
         if found and self._loss:
             found = loss.find(levels, found["name"], must_be_fresh=True)
-        if found and isinstance(found["value"], str):
+        if found and isinstance(found["value"], str):  # a loss that is not finite is given as its text
             if not self._savepoints:
                 sender.write_deferred()  # this savepoint would replace a finite one that waits in memory
             self._savepoints += 1
@@ -75,22 +76,22 @@ class Divergence:
     def _read_loss(self) -> None:
         from reitos.autosave.frames import loss
         from reitos.state.pytorch import finite_weights
-        cell = self._cell
         self._is_polled = False
-        if self._loss is None or cell.is_engaged or finite_weights.is_capturing():
+        if self._loss is None or self._activity.is_engaged or finite_weights.is_capturing():
             return
         try:
             levels = []
             with contextlib.suppress(NotResumable):  # the loops further out remain
-                for level in call_stack.descend(sys._getframe(), cell.code, cell.host):
+                for level in call_stack.descend(sys._getframe(), self._code, self._host):
                     levels.append(level)
             self._note(loss.find(levels, self._loss["name"], must_be_fresh=True), is_at_boundary=False)
         except Exception as error:
             if is_from_signal_handler(error.__traceback__):
                 raise
-            cell.notices.log(f"cannot read the loss between savepoints: {error!r}")
+            self._notices.log(f"cannot read the loss between savepoints: {error!r}")
 
     def _note(self, found: dict[str, Any] | None, is_at_boundary: bool) -> None:
+        """Takes one reading of the loss. A finite one ends the suspicion, and another may confirm it."""
         if found is None:
             return
         if not isinstance(found["value"], str):
@@ -102,11 +103,13 @@ class Divergence:
         if self._loss is None:
             self._loss = found
             self._since = time.monotonic()
-        position = live_counters.of_main_thread(self._cell.code)
+        # Iterations are counted by their distinct positions, such as "step=12", because a poll may see one
+        # iteration many times. In a loop without counters, only savepoints count.
+        position = live_counters.of_main_thread(self._code)
         is_new = position not in self._positions if position else is_at_boundary
         if is_new and len(self._positions) < ITERATIONS:
             self._positions.append(position)
-        turn = live_counters.find_sweep_turn(self._cell.code)
+        turn = live_counters.find_sweep_turn(self._code)
         self._turns += turn != self._turn
         self._turn = turn
         if turn is not None and self._turns < ITERATIONS:
@@ -119,6 +122,7 @@ class Divergence:
         return len(self._positions) >= (SLOW_ITERATIONS if is_slow else ITERATIONS)
 
     def _is_real(self) -> bool:
+        """Returns whether the training has diverged, and not only its loss. See the top of the file."""
         from reitos.state.pytorch import finite_weights
         if time.monotonic() < self._next_check:
             return False

@@ -18,6 +18,9 @@ A cell that waits for a `!command` uses save_in_call() instead, and one that mov
 A pause (pause.py) and an interrupt (interruption.py) make a savepoint due, and raise their exception after it.
 A run that is offloaded waits at a boundary (parking.py).
 
+The cell owns the parts that these files define, and calls them at each step.
+None of them holds the cell (frames/context.py).
+
 When something fails:
 
 - If an object cannot be saved, the cell saves again with gaps, and would continue by rebuilding (rebuild/).
@@ -47,21 +50,21 @@ from reitos.autosave import NotResumable
 from reitos.autosave.checking.protection import Protection
 from reitos.autosave.checking.reach.obstacle_log import ObstacleLog
 from reitos.autosave.checking.reach.pending_graphs import PendingGraphs
+from reitos.autosave.checking.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.checking.witness.service import Witnessing
 from reitos.autosave.files.inputs.run_inputs import RunInputs
 from reitos.autosave.frames import call_stack, displays, lightning_display, progress, watcher
 from reitos.autosave.frames.boundaries import Boundaries, Site, site_of
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
+from reitos.autosave.frames.context import Activity, CellContext
 from reitos.autosave.saving.divergence import Divergence
 from reitos.autosave.saving.gaps.service import Rebuilding
-from reitos.autosave.saving.stopping.before_pause import PauseDelay
 from reitos.autosave.saving.stopping.interruption import Interruption
-from reitos.autosave.saving.stopping.interrupts import Interrupts
-from reitos.autosave.saving.stopping.parking import Parking
+from reitos.autosave.saving.stopping.parking import Parking, PauseDelay
 from reitos.autosave.saving.stopping.pause import Pause
 from reitos.autosave.saving.stopping.preemption import Preemption
-from reitos.autosave.saving.timeline.execution import AutosaveRecord, Execution
+from reitos.autosave.saving.timeline.execution import AutosaveRecord, Execution, Ranks
 from reitos.autosave.saving.timing.durability import Durability, outermost_loop
 from reitos.autosave.saving.timing.long_interval import LongInterval, find_costliest
 from reitos.autosave.saving.timing.schedule import Schedule
@@ -110,43 +113,6 @@ class Resumes(Protocol):
         """Returns the statements that run in place of `body`."""
 
 
-class Ranks(Protocol):
-    """The processes that must save together with this one; see reitos.script.ranks."""
-
-    def may_meet(self) -> bool:
-        """Returns whether meet() is worth a try at this boundary. It does not wait for other ranks."""
-
-    def works_alone(self) -> bool:
-        """Returns whether this rank's present loop seems to issue no collectives."""
-
-    def meet(self) -> bool:
-        """Returns whether all ranks save at this boundary. If they do, part() must follow."""
-
-    def find_obstacle(self) -> str | None:
-        """Returns why the ranks cannot continue from the savepoint that they are taking, or None."""
-
-    def part(self, is_resumable: bool) -> bool:
-        """Reports this rank's save to the others. Returns whether all have taken an exact savepoint."""
-
-    def prepare_repeat(self) -> None:
-        """Lets this rank save once more in the same round. It replaces part()."""
-
-    def require_set_up(self, library: str) -> bool:
-        """Records that only the set-up can make a library's state. Returns False if the job is not rebuilt."""
-
-    def agree_to_load(self, is_last: bool) -> bool:
-        """Returns whether all ranks end their set-up here. If not, raises NotResumable at the last loop."""
-
-    def can_save(self) -> bool:
-        """Returns whether all ranks may still take a savepoint."""
-
-    def can_step_aside(self) -> bool:
-        """Returns whether one launcher has started all ranks, and they still save."""
-
-    def share_verification(self, record: dict[str, Any]) -> list[dict[str, Any]] | None:
-        """Publishes this rank's result without waiting. Returns those of all ranks, if it was the last."""
-
-
 class RunningCell:
     """Takes the savepoints of one execution. Methods are for the main thread, except where noted."""
 
@@ -182,7 +148,8 @@ class RunningCell:
         self.pause_delay = PauseDelay(self.schedule)
         self.parking = Parking(self.schedule, self._report_parking)
         self.pause = Pause(self.schedule, queue, notices, execution.files.on_paused)
-        self.interrupts = Interrupts()  # those since the last resumable savepoint
+        self._activity = Activity(self.code, self.schedule, self.pause)
+        self.is_in_loop = self._activity.is_in_loop
 
         # Where to save.
         self._boundaries = Boundaries(self.code, host, self._on_boundary, self._guarded,
@@ -190,39 +157,59 @@ class RunningCell:
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
         self._attempt_started = 0.0  # the thread's time when _guarded() started, or a save in it ended
-        self._obstacles = ObstacleLog()
+        self.obstacles = ObstacleLog()
 
         # Other processes.
-        self.ranks: Ranks | None = None
         self.has_children = False  # the cell has started programs that have savepoints of their own
         self.has_unfinished_child = False  # the last savepoint is in a command that has ended early
         self.follows_snapshots = False  # it is in a native call that saves; see call_snapshots.py
-        self._child_obstacle: str | None = None  # None outside a command, and "" in one that has a savepoint
         self._stop_children: Callable[[], None] | None = None  # takes the command's final savepoint
 
         # Progress.
         self.capturing: Event[[]] = Event()  # the cell is at a boundary; a subscriber may raise NotResumable
         self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
-        self.saving = False  # a stop of the process waits while this is true
-        self.is_held_up_by_store = False  # at the last boundary, an earlier save was still being written
-        self._is_busy = False  # _guarded() is running
         self._is_polled = False  # a call of _on_poll() is waiting for the main thread
         self._is_preparing = False  # likewise, of _prepare_modules()
         self._is_closed = False
         self._has_final_attempt = False  # the search for the final savepoint has started
         self._exit: Callable[[], None] | None = None  # ends the process after the final save
-        self.rebuilding = Rebuilding(self, changes.forget)
+
+        # The parts that decide. Each may use those before it, and gets a callback for anything else.
+        context = self.context = CellContext(host, notices, self.namespace, self.code, execution, self.schedule,
+                                             self._activity)
+        self.rebuilding = Rebuilding(context, changes.forget)
         if not host.is_script:
             from reitos.autosave.saving.gaps.notebook_gaps import NotebookRebuilding
-            self.rebuilding = NotebookRebuilding(self, changes, saver)
-        self.protection = Protection(self, queue, saver)
-        self.preemption = Preemption(self, queue, saver)
-        self.interruption = Interruption(self, self._boundaries, saver)
-        self.witness = Witnessing(self, saver)
-        self.divergence = Divergence(self)
+            self.rebuilding = NotebookRebuilding(context, changes, saver,
+                                                 lambda why: self.protection.on_rebuildable(why))
+        self.rehearsals = Rehearsals(context, queue, saver, self.durability)
+        self.protection = Protection(context, queue, saver, self.obstacles, self.rebuilding, self.rehearsals)
+        self.interruption = Interruption(context, saver, self._boundaries,
+                                         lambda: self.watch(self.library_ready_at()), self.poll)
+        self.interrupts = self.interruption.interrupts
+        self.preemption = Preemption(context, queue, saver, self.interruption, self.rehearsals,
+                                     lambda: self.resumption is not None, self.poll)
+        self.witness = Witnessing(context, saver)
+        self.pause.reached.subscribe(self.witness.mark_final)
+        self.divergence = Divergence(context)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
+
+    @property
+    def ranks(self) -> Ranks | None:
+        """The job that the cell is a rank of. A script may join one while it runs."""
+        return self.execution.ranks
+
+    @property
+    def saving(self) -> bool:
+        """Whether a stop of the process must wait for a save. For any thread."""
+        return self._activity.is_saving
+
+    @property
+    def is_engaged(self) -> bool:
+        """Whether the main thread is taking a savepoint, or has to take its last one. For any thread."""
+        return self._activity.is_engaged
 
     # ---- starting and ending ----
 
@@ -322,29 +309,13 @@ class RunningCell:
     @property
     def last_obstacle(self) -> str:
         """Why the last attempt gave no resumable savepoint."""
-        return self.execution.obstacle or self._obstacles.reported
-
-    @property
-    def command_obstacle(self) -> str | None:
-        """Why the cell has no savepoint in the command that it waits for, if so. For any thread."""
-        return self._child_obstacle
-
-    @property
-    def loop_obstacle(self) -> str | None:
-        """The obstacle of the outermost loop that has one. For any thread."""
-        outermost = self._obstacles.outermost
-        return outermost.text if outermost else None
-
-    @property
-    def is_engaged(self) -> bool:
-        """Whether the main thread is taking a savepoint, or has to take its last one."""
-        return self._is_busy or self.saving or self.schedule.urgent
+        return self.execution.obstacle or self.obstacles.reported
 
     def _guarded(self, action: Callable[[], object]) -> None:
         """Runs action(), and turns its errors into obstacles. Does nothing if nested, or after close()."""
-        if self._is_busy or self._is_closed:
+        if self._activity.is_busy or self._is_closed:
             return
-        self._is_busy = True
+        self._activity.is_busy = True
         self._attempt_started = time.thread_time()
         try:
             action()
@@ -356,19 +327,19 @@ class RunningCell:
             self._decline(message("position-unreadable", why=text_of(error)))
             self.interruption.deliver()
         finally:
-            self._is_busy = False
+            self._activity.is_busy = False
             self.schedule.search_cost += time.thread_time() - self._attempt_started
         self.protection.on_attempt()
 
     def _decline(self, obstacle: str) -> None:
         """Records why an attempt gave no resumable savepoint."""
-        self._obstacles.reported = obstacle
+        self.obstacles.reported = obstacle
         self.execution.decline(obstacle)
 
     def _decline_at(self, obstacle: str, levels: list[Level]) -> None:
         """Records a failed attempt at a boundary. The obstacle of an outer loop takes precedence."""
-        self._obstacles.note_in_loop(obstacle, levels)
-        self.execution.decline(self._obstacles.reported)
+        self.obstacles.note_in_loop(obstacle, levels)
+        self.execution.decline(self.obstacles.reported)
 
     # ---- step 1: the timer ----
 
@@ -398,7 +369,7 @@ class RunningCell:
 
     def prepare_savepoint(self) -> None:
         """Does some of the next savepoint's work while the cell runs. For the timer's thread."""
-        if self._is_busy or self._saver.off:
+        if self._activity.is_busy or self._saver.off:
             return
         self._rewrites.poll(self.is_in_loop)
         if not self._is_preparing and reloaded.has_unprepared():
@@ -409,7 +380,7 @@ class RunningCell:
     def _prepare_modules(self) -> None:
         """Parses some of the user's modules. No other thread may do that (analysis/parsing.py)."""
         try:
-            if not self._is_busy and not self._is_closed and not parsing.may_be_parsing():
+            if not self._activity.is_busy and not self._is_closed and not parsing.may_be_parsing():
                 reloaded.prepare()
         except Exception as error:
             if is_from_signal_handler(error.__traceback__):
@@ -420,22 +391,17 @@ class RunningCell:
 
     def review_pause_delay(self) -> None:
         """Decides whether the cell wants a boundary before it loses its GPU. For the timer's thread."""
-        if not self._is_busy:
+        if not self._activity.is_busy:
             self.pause_delay.review(self.pause_delay.is_worthwhile() and self.is_in_loop())
             can_park = self.parking.is_possible() and not self.ranks and not self.rebuilding.is_setting_up
             self.parking.review(can_park and self.is_in_loop())
-
-    def is_in_loop(self) -> bool:
-        """Returns whether the main thread is inside a loop of the cell. For any thread."""
-        # On the main thread, a variable with this frame would be a cycle that holds the program's frames.
-        return call_stack.is_in_loop(_state.current_frames()[threading.main_thread().ident or 0], self.code)
 
     # ---- step 2: finding a boundary ----
 
     def _on_poll(self, library_ready_at: float) -> None:
         """Starts tracing if a savepoint is still due, and stops again if no loop can offer one."""
         self._is_polled = False
-        if self._is_busy or self.code.root is None or self.pause.error is not None:
+        if self._activity.is_busy or self.code.root is None or self.pause.error is not None:
             return
         if not self.schedule.wants_boundary():
             return
@@ -453,12 +419,12 @@ class RunningCell:
             self.parking.withdraw()
             if not self.schedule.resumable_is_due():
                 return
-        has_savepoint_in_command = self._child_obstacle == ""
+        has_savepoint_in_command = self._activity.command_obstacle == ""
         if not has_savepoint_in_command:
-            self.execution.decline(self._obstacles.reported)
-        self.preemption.on_search_abandoned(self._obstacles.reported)
+            self.execution.decline(self.obstacles.reported)
+        self.preemption.on_search_abandoned(self.obstacles.reported)
         if self.pause.is_pending:
-            self.pause.refuse(self._obstacles.reported)
+            self.pause.refuse(self.obstacles.reported)
             self._saver.status_changed.emit()
 
     def watch(self, library_ready_at: float) -> None:
@@ -471,15 +437,15 @@ class RunningCell:
         self.witness.suspend()
         if self.schedule.urgent and not self._has_final_attempt:
             self._has_final_attempt = True
-            self._obstacles.forget_inexact()  # an inexact savepoint is better than none
-        avoided = set(self._obstacles.by_site)
+            self.obstacles.forget_inexact()  # an inexact savepoint is better than none
+        avoided = set(self.obstacles.by_site)
         if self._may_retry_sites():
             avoided.clear()
         obstacle = self._boundaries.watch(library_ready_at, avoided)
-        if self.rebuilding.on_search(obstacle):
+        if self.rebuilding.on_search(obstacle):  # loops that only rebuilding can reach count from now on
             obstacle = self._boundaries.watch(library_ready_at, avoided)
-        if obstacle and self._obstacles.is_empty():
-            self._obstacles.reported = self._child_obstacle or obstacle
+        if obstacle and self.obstacles.is_empty():
+            self.obstacles.reported = self._activity.command_obstacle or obstacle
 
     def _may_retry_sites(self) -> bool:
         """Returns whether to try failed sites again, which costs nothing extra once a snapshot is due."""
@@ -541,8 +507,8 @@ class RunningCell:
         """Captures the position and saves it. If it cannot be captured, takes a snapshot instead."""
         from reitos.autosave.frames import position
         # One save may be waiting, because after a snapshot the next iteration may be an epoch away.
-        self.is_held_up_by_store = not self._can_save(waiting_max=1)
-        if self.is_held_up_by_store:
+        self._activity.is_held_up_by_store = not self._can_save(waiting_max=1)
+        if self._activity.is_held_up_by_store:
             if not self.interruption.is_waiting:
                 self._boundaries.stop()
             return
@@ -555,8 +521,8 @@ class RunningCell:
         try:
             where = (call_stack.describe_launch(levels) or progress.describe_place(levels)
                      or call_stack.describe(levels))
-            if site in self._obstacles.by_site and not self._may_retry_sites():
-                self._decline_at(self._obstacles.by_site[site], levels)
+            if site in self.obstacles.by_site and not self._may_retry_sites():
+                self._decline_at(self.obstacles.by_site[site], levels)
                 self._boundaries.skip(frame)
                 return
             if self._awaits_backward(levels):
@@ -566,14 +532,14 @@ class RunningCell:
                 self.execution.note_boundary(levels, self.notices.log)
                 frames = position.capture(levels, self.namespace)
         except NotResumable as error:
-            self._obstacles.by_site[site] = reason_of(error)
+            self.obstacles.by_site[site] = reason_of(error)
             self._decline_at(reason_of(error), levels)
             self._save_snapshot(where)
             self._leave_boundary(frame)
             return
         if self._is_known_to_fail(site, frames):
             self.schedule.skip_attempt()
-            self._decline_at(self._obstacles.by_site[site], levels)
+            self._decline_at(self.obstacles.by_site[site], levels)
             self._leave_boundary(frame)
             return
         self._save_position(frames, levels, where)
@@ -589,13 +555,13 @@ class RunningCell:
 
     def _is_known_to_fail(self, site: Site, frames: Position) -> bool:
         """Returns whether the objects that have prevented the last savepoint at this boundary still would."""
-        known = self._obstacles.lasting.pop(site, None)
+        known = self.obstacles.lasting.pop(site, None)
         if known is None or self.schedule.is_forced() or self.schedule.is_due_before_limit():
             return False  # the last variables of a run that stops are worth having
         with shielded(in_cell=True), self._changes.watchdog.watching():
             if not known.is_still_there(frames):
                 return False
-        self._obstacles.lasting[site] = known
+        self.obstacles.lasting[site] = known
         return True
 
     def _note_lasting_obstacle(self, site: Site, variable: str, frames: Position, found: Findings) -> None:
@@ -609,7 +575,7 @@ class RunningCell:
             return
         obstacle = LastingObstacle(variable, self.namespace, self._saver.variables)
         if obstacle.locate(found, frames):
-            self._obstacles.lasting[site] = obstacle
+            self.obstacles.lasting[site] = obstacle
 
     def _awaits_backward(self, levels: list[Level]) -> bool:
         """Returns whether an autograd graph rules this boundary out. Skips the loop once checks get costly."""
@@ -624,7 +590,7 @@ class RunningCell:
 
     def _save_position(self, frames: Position, levels: list[Level], where: str) -> None:
         """Saves at a boundary if all ranks are ready, and then stops the cell if the user has paused it."""
-        self.durability.approach(outermost_loop(levels), site_of(levels) in self._obstacles.by_site)
+        self.durability.approach(outermost_loop(levels), site_of(levels) in self.obstacles.by_site)
         if self.ranks and not self.ranks.meet():
             self._pass_without_ranks(self.ranks, levels[-1].frame)
             return
@@ -640,11 +606,11 @@ class RunningCell:
                 raise self.pause.error
             return
         is_in_call = len(levels) > 1
-        if is_in_call and site_of(levels) in self._obstacles.by_site:
+        if is_in_call and site_of(levels) in self.obstacles.by_site:
             self.schedule.allow_retry()  # the obstacle may end with this call
         self._leave_boundary(levels[-1].frame)
         if is_resumable:
-            self.witness.after_savepoint(levels)
+            self.witness.after_savepoint(levels, is_final=self.interruption.is_waiting)
 
     def _save_at_loop(self, frames: Position, levels: list[Level], where: str) -> bool:
         """Saves, and does so again with gaps if that helps."""
@@ -678,15 +644,15 @@ class RunningCell:
             return obstacle  # it is not held against the site
         obstacle = obstacle or caveats.as_obstacle(caveat, self.host)
         if obstacle is not None:
-            self._obstacles.by_site[site_of(levels)] = obstacle
-            self._obstacles.note_in_loop(obstacle, levels)
+            self.obstacles.by_site[site_of(levels)] = obstacle
+            self.obstacles.note_in_loop(obstacle, levels)
             if needs.blamed is not None:
                 self._note_lasting_obstacle(site_of(levels), needs.blamed, frames, found)
             return obstacle
         if self.ranks and (temporary := self.ranks.find_obstacle()):
             return temporary  # it is not held against the site
         self.execution.caveat = caveat
-        self._obstacles.note_success(site_of(levels))
+        self.obstacles.note_success(site_of(levels))
         return None
 
     def _leave_boundary(self, frame: types.FrameType) -> None:
@@ -712,23 +678,23 @@ class RunningCell:
 
         `obstacle` is why it has no savepoint in the command, or "" if it has one. stop() takes the final one.
         """
-        self._child_obstacle = obstacle
+        self._activity.command_obstacle = obstacle
         self._stop_children = stop
         try:
             with self.execution.work.stopped():
                 yield
         finally:
-            self._child_obstacle = None
+            self._activity.command_obstacle = None
             self._stop_children = None
 
     @contextlib.contextmanager
     def awaiting_children(self) -> Iterator[None]:
         """Makes a stop of the kernel wait for the children's savepoints, as it does for the cell's own."""
-        self.saving = True
+        self._activity.is_saving = True
         try:
             yield
         finally:
-            self.saving = False
+            self._activity.is_saving = False
 
     def on_unfinished_child(self) -> None:
         """Records that a command has ended early, and postpones the savepoint that would move past it."""
@@ -758,8 +724,8 @@ class RunningCell:
         self._guarded(save)
         self._saver.status_changed.emit()
         is_saved = self.execution.last_name != previous_savepoint
-        if self._child_obstacle is not None:
-            self._child_obstacle = "" if is_saved else self.execution.obstacle
+        if self._activity.command_obstacle is not None:
+            self._activity.command_obstacle = "" if is_saved else self.execution.obstacle
         return is_saved
 
     # ---- other moments to save at ----
@@ -811,16 +777,16 @@ class RunningCell:
             return  # it waits only for a savepoint that the cell can continue from
         if self.ranks:
             return  # ranks only save together
-        if self._obstacles.has_lasting() and not self.schedule.urgent:
+        if self.obstacles.has_lasting() and not self.schedule.urgent:
             return  # a script cannot continue from a snapshot
         if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
-            self._save(None, where, lambda _: self._obstacles.reported)
+            self._save(None, where, lambda _: self.obstacles.reported)
 
     # ---- saving ----
 
     def _can_save(self, waiting_max: float) -> bool:
         """Returns whether a save may start. `waiting_max` limits the earlier saves that are not durable yet."""
-        if self.saving or self.pause.error is not None or self.rebuilding.is_setting_up:
+        if self._activity.is_saving or self.pause.error is not None or self.rebuilding.is_setting_up:
             return False
         if self.schedule.urgent or self.schedule.may_stop_cell():
             waiting_max = math.inf
@@ -840,12 +806,15 @@ class RunningCell:
         started = time.monotonic()
         was_writing = bool(self._queue.waiting)
         is_preempted = self.schedule.preempting  # another thread may set it during the save
-        record = AutosaveRecord(self.execution, self.host, where, lambda: find_obstacle(found))  # bound below
-        self.saving = True
+        # `found` is bound below, and `find_obstacle` is deleted only after the record has called it.
+        record = AutosaveRecord(self.execution, self.host, where, lambda: find_obstacle(found))  # noqa: F821
+        self._activity.is_saving = True
         self.witness.suspend()
         if self._exit is not None:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
                 sys.stdout.flush()
+        # The record calls find_obstacle() from within the saver, once the variables are encoded. So `resumable`
+        # is known only after the save, and stays false if that raises.
         with (self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving(),
               saving_quietly(), service_threads.parked()):
             try:
@@ -868,7 +837,7 @@ class RunningCell:
             self.witness.on_savepoint()
             self._review_interval(frames, was_writing)
             if code_of(where) != "place-before-line":  # that one only serves to move the cell
-                self.protection.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
+                self.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
             self.protection.on_savepoint()
             self.preemption.on_savepoint(frames, started, is_preempted)
             self.saved.emit()
@@ -884,7 +853,7 @@ class RunningCell:
             "includes": list(self._saver.coalescer.cells),
             "inputs": self.inputs.capture(),
             "amendments": self.amendments,
-            "checked_classes": self.protection.rehearsals.list_checked_classes(),
+            "checked_classes": self.rehearsals.list_checked_classes(),
             "transcript": self.execution.capture_output(),
             "witnessed": self.witness.is_expected(),
             "work": self.execution.work.capture(),
@@ -921,7 +890,7 @@ class RunningCell:
         if self._exit is not None and (record.resumable or not self.is_in_loop()):
             self.preemption.confirm_return()
             self._exit()
-        self.saving = False
+        self._activity.is_saving = False
 
     def _plan_next_save(self, started: float, is_resumable: bool) -> None:
         """Gives the schedule the cost of the save that has just ended, and starts the next interval."""
@@ -931,7 +900,6 @@ class RunningCell:
         self._saver.state.note_savepoint_cost(self.schedule.expected_cost)
         self.pause_delay.on_save(is_resumable)
         if is_resumable:  # the cell has moved past any interrupt or failed command
-            self.interrupts.has_arrived = False
             self.has_unfinished_child = False
             self.interruption.on_savepoint()
 

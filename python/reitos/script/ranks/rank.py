@@ -98,7 +98,7 @@ def count_collectives() -> agreement.Counts:
 
 
 class RankProcess:
-    """Implements running_cell.Ranks. For the main thread, except where noted."""
+    """Implements execution.Ranks. For the main thread, except where noted."""
 
     def __init__(self, job: Job, program: str, keeper: Keeper, fallback: Fallback) -> None:
         self._fallback = fallback
@@ -382,7 +382,7 @@ class RankProcess:
 
     def attach(self, cell: RunningCell) -> None:
         """The script is about to run."""
-        self._cell, cell.ranks = cell, self
+        self._cell, cell.execution.ranks = cell, self
         cell.execution.describe_generation = self.describe
         cell.execution.work.is_counted = self._job.rank == 0
         cell.schedule.is_round_open = self._seeks_boundary

@@ -12,21 +12,55 @@ from __future__ import annotations
 import os
 import signal
 import time
+from collections.abc import Collection
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.stopping import shown_warnings
-from reitos.autosave.saving.stopping.preemption_losses import ProcessRule
 from reitos.patches.patching import Patch
 from reitos.script import report
 from reitos.script.stepping.seat import Seat
-from reitos.state.idling import packing
+from reitos.state.common import departure
+from reitos.state.idling import idle, library_threads, moves, packing
+from reitos.state.idling.activity import ProcessActivity, few
+from reitos.state.idling.os_resources import Census
+from reitos.state.objects import workers
+from reitos.state.process import packages
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.running.run import Run
 
 FORKS = Patch("os.register_at_fork", "In a queue, keeps a script's forked children from holding its place.")
+
+
+class ProcessRule:
+    """The rule for moves (state/idling/moves.py), as a preemption.LossRule. For the main thread.
+
+    No later cell can miss a variable of a script, so an exact savepoint has all the state that matters. What
+    remains is code that has changed on disk, work in the background, and what the operating system holds for
+    the process. `ignored_pids` are children that the host has started.
+    """
+
+    def __init__(self, cell: RunningCell, ignored_pids: Collection[int]) -> None:
+        self._execution = cell.execution
+        self._activity = ProcessActivity(cell.namespace)
+        self._ignored_pids = set(ignored_pids)
+
+    def obstacles(self) -> list[str]:
+        activity = self._activity
+        restartable = workers.find_idle()
+        reasons = list(idle.changed_code(packages.current_watch()))
+        helpers = restartable.pids | moves.helper_pids()
+        reasons += activity.children(helpers | self._ignored_pids)
+        reasons += few(library_threads.take_census(activity, restartable).working, "thread")
+        unclaimed = Census(helpers, has_ranks=self._execution.ranks is not None).find_unclaimed()
+        return reasons + moves.describe_unclaimed(unclaimed)
+
+    def prepare(self) -> list[str]:
+        reasons = [why for step in departure.steps for why in step()]
+        moves.flush_files()
+        return reasons
 
 
 class Leaving:

@@ -53,7 +53,7 @@ class Timers:
     # A script's savepoint that is known to be impossible (autosave/checking/reach/lasting_obstacle.py).
     lasting_obstacle_s: float = 600  # until it is tried again regardless
 
-    # The savepoint before a GPU cell is paused (autosave/saving/stopping/before_pause.py).
+    # The savepoint before a GPU cell is paused (autosave/saving/stopping/parking.py).
     pause_unsaved_min_s: float = 1  # less work is not worth another cell's wait
     pause_cost_max_s: float = 0.25  # expected, of the save, for which another cell waits
     pause_reach_s: float = 0.25  # from the decision to pause until the next iteration

@@ -33,6 +33,12 @@ class ObstacleLog:
         self.reported = call_stack.NO_LOOP  # the obstacle that the user is given
         self.outermost: LoopObstacle | None = None  # of the loops, since the last resumable savepoint
 
+    @property
+    def of_loop(self) -> str | None:
+        """The obstacle of the outermost loop that has one. For any thread."""
+        outermost = self.outermost
+        return outermost.text if outermost else None
+
     def is_empty(self) -> bool:
         """Returns whether no loop has a known obstacle."""
         return not self.by_site and self.outermost is None

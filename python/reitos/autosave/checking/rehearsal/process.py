@@ -6,9 +6,9 @@ import contextlib
 import fcntl
 import os
 import sys
-from typing import TYPE_CHECKING
 
 from reitos.autosave.checking.rehearsal.job import Job
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verdict import UNCHECKED, Verdict
 from reitos.scratch.process import ScratchProcess, has_gpu_driver
 from reitos.scratch.supervisor import Ending, Limits
@@ -18,9 +18,6 @@ from reitos.state.daemon.channel import close_all
 from reitos.state.process import environment
 from reitos.state.saving.saver import Saver
 from reitos.wording.messages import from_record, message
-
-if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
 
 IMPORTS_MIB = 1024  # allowed for a framework's modules
 COPIED_SHARE = 0.1  # of the run's memory, allowed for the objects that are not mapped
@@ -71,33 +68,36 @@ def _require_spare_memory() -> None:
         raise Postponed(message("check-lacks-memory"))
 
 
-def start(cell: RunningCell, saver: Saver, unsaved: list[str], local_classes: dict[str, str],
-          began: float) -> Rehearsal:
-    """Starts to rehearse the last savepoint. Raises Postponed, Refusal, Closed or OSError."""
-    execution = cell.execution
-    folder = os.path.realpath(os.path.join(cell.files.data, "run", "rehearsal"))
+def start(context: CellContext, saver: Saver, is_deferred: bool, unsaved: list[str],
+          local_classes: dict[str, str], began: float) -> Rehearsal:
+    """Starts to rehearse the last savepoint. Raises Postponed, Refusal, Closed or OSError.
+
+    `is_deferred` says that the savepoint is still only in memory. Job describes the last three arguments.
+    """
+    execution, host = context.execution, context.host
+    folder = os.path.realpath(os.path.join(execution.files.data, "run", "rehearsal"))
     _require_spare_memory()
     with contextlib.ExitStack() as cleanup:
-        with cell.files.unobserved():
+        with execution.files.unobserved():
             lock = os.open(f"{folder}.lock", os.O_RDWR | os.O_CREAT, 0o600)
         cleanup.callback(os.close, lock)
-        try:
+        try:  # a data folder has one rehearsal at a time, whose process takes over this lock
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Postponed(message("check-awaits-turn")) from None
-        if cell.durability.holds_exact:  # a question to the store would stall the loop until it is written
+        if is_deferred:  # a question to the store would stall the loop until it is written
             sender.write_deferred()
             raise Postponed(message("check-pending"))
         version = saver.ask("log", limit=0)[0]["autosaves"][execution.last_name]
         image = saver.ask("checkout", version=version)[1]
         cleanup.callback(close_all, image)
         job = Job(image=image, folder=folder, path=environment.start["path"],
-                  script=cell.source if cell.host.is_script else None,
-                  file=str(cell.namespace.get("__file__")), argv=list(map(str, sys.argv)), began=began,
+                  script=execution.source if host.is_script else None,
+                  file=str(context.namespace.get("__file__")), argv=list(map(str, sys.argv)), began=began,
                   unsaved=unsaved, local_classes=local_classes, writable=execution.writable_files,
-                  lacks_surroundings=has_gpu_driver() or cell.ranks is not None or cell.host.is_guest)
+                  lacks_surroundings=has_gpu_driver() or execution.ranks is not None or host.is_guest)
         limits = Limits(STALL_S, CPU_S_MAX, is_background=True, held_bytes=os.fstat(image[0]).st_blocks * 512)
-        with cell.files.unobserved():
+        with execution.files.unobserved():
             process = ScratchProcess("reitos.autosave.checking.rehearsal.loading", job, folder, limits,
                                      files=image, lock=lock)
         return Rehearsal(process, execution.where or "", version)

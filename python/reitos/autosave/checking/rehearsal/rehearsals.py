@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.autosave.checking.reach.obstacles import describe_local
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verdict import CHECKED, UNCHECKED, Verdict
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import text_of
@@ -31,7 +32,7 @@ from reitos.wording.messages import message, reason_of
 if TYPE_CHECKING:
     from reitos.autosave.checking.rehearsal.process import Rehearsal
     from reitos.autosave.frames.position import Position
-    from reitos.autosave.saving.running_cell import RunningCell
+    from reitos.autosave.saving.timing.durability import Durability
 
 RETRY_S = 0.5
 ERRORS_MAX = 3  # after which the next savepoint is no reason to try again
@@ -67,10 +68,11 @@ def _describe_locals(position: Position) -> dict[str, str]:
 class Rehearsals:
     """poll() is for the timer's thread, and the rest for the main thread."""
 
-    def __init__(self, cell: RunningCell, queue: SaveQueue, saver: Saver) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, queue: SaveQueue, saver: Saver, durability: Durability) -> None:
+        self._context = context
         self._queue = queue
         self._saver = saver
+        self._durability = durability
         self._pid = os.getpid()
         self._began = time.time()
         self.delay: str = PENDING  # why there is no outcome yet
@@ -81,16 +83,16 @@ class Rehearsals:
         self._checked: frozenset[str] = frozenset()  # the doubtful ones that rehearsals have loaded
         self.inherited: list[str] = []  # the same, of the process that took the loaded savepoint
         self.load_s = 0.0  # the CPU time of the last rehearsal
-        self._tried: set[frozenset[str]] = set()
+        self._tried: set[frozenset[str]] = set()  # the values of `_kinds` that have been rehearsed
         self._unsaved: list[str] = []
         self._local_classes: dict[str, str] = {}
         self._has_passed = False
-        self._is_trusted = False
-        self._count = 0
+        self._is_trusted = False  # see trust_inherited()
+        self._count = 0  # of the rehearsals that have ended
         self._errors = 0
-        self._not_before = 0.0
+        self._not_before = 0.0  # monotonic
         self._running: Rehearsal | None = None
-        self._is_requested = False
+        self._is_requested = False  # a call of _on_request() is waiting for the main thread
         self._is_closed = False
 
     def on_savepoint(self, position: Position, kinds: set[str], unsaved: list[str]) -> None:
@@ -145,7 +147,7 @@ class Rehearsals:
             return None
         self._running = None
         running.close()
-        self._cell.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
+        self._context.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
         self._has_passed = outcome.state == CHECKED
         if self._has_passed:
             self._checked |= frozenset(filter(_is_doubtful, [*self._in_trial, *running.classes]))
@@ -165,7 +167,7 @@ class Rehearsals:
         try:
             if self._is_closed or os.getpid() != self._pid:
                 return
-            if not self._cell.is_engaged and _may_interrupt_main_thread():
+            if not self._context.activity.is_engaged and _may_interrupt_main_thread():
                 with shielded(in_cell=True):
                     self._try_to_start()
         finally:
@@ -177,7 +179,7 @@ class Rehearsals:
             if self._saver.can_autosave(waiting_max=0) and not self._queue.complaint:
                 self._start()
         except Exception as error:
-            self._cell.notices.log_error("cannot start a rehearsal")
+            self._context.notices.log_error("cannot start a rehearsal")
             self.delay = message("check-not-run", why=text_of(error))
             self._await_next_savepoint()
 
@@ -185,8 +187,8 @@ class Rehearsals:
         from reitos.autosave.checking.rehearsal import process
         assert self._kinds is not None
         try:
-            self._running = process.start(self._cell, self._saver, self._unsaved, self._local_classes,
-                                          self._began)
+            self._running = process.start(self._context, self._saver, self._durability.holds_exact,
+                                          self._unsaved, self._local_classes, self._began)
         except process.Postponed as why:
             self.delay = reason_of(why)
             return

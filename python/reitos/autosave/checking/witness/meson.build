@@ -6,11 +6,9 @@ module_files = files(
   'places.py',
   'probes.py',
   'recorder.py',
-  'results.py',
   'samples.py',
   'service.py',
   'steps.py',
-  'storage.py',
   'verifier.py',
   'volatile.py',
 )

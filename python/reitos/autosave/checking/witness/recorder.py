@@ -21,24 +21,21 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.analysis import parsing
 from reitos.autosave import NotResumable
-from reitos.autosave.checking.witness import observation, places, probes, steps, storage
+from reitos.autosave.checking.witness import observation, places, probes, steps
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Hop, Position, Route
 from reitos.autosave.checking.witness.steps import Series, StepRecord
 from reitos.autosave.frames import call_stack, watcher
 from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.context import CellContext
 from reitos.patches.patching import is_from_signal_handler
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.daemon.witness_store import TEXT_MAX, WitnessStore
 from reitos.state.frames.code_map import loop_spans
-
-if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
 
 NEAR_STEPS = 8
 GROWTH = 0.25  # of the time or the passes so far: the distance to the next step
@@ -61,12 +58,15 @@ SEND_FIRST_S = 1
 class Recorder:
     """Of one savepoint. For the main thread, except _on_timer(). `folder` is that of its undo log."""
 
-    def __init__(self, cell: RunningCell, folder: str, store: WitnessStore | None) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, folder: str, store: WitnessStore | None,
+                 is_thorough: Callable[[], bool]) -> None:
+        """While is_thorough() is true, the first NEAR_STEPS are recorded whatever they cost."""
+        self._context = context
+        self._is_thorough = is_thorough
         self._folder = folder
         self._store = store
         self._pid = os.getpid()
-        self._follower = Follower(cell.code, cell.host, self._on_pass, self._guarded)
+        self._follower = Follower(context.code, context.host, self._on_pass, self._guarded)
         self._started = time.monotonic()
         self._lines: list[str] = []
         self._series: list[Series] = []
@@ -102,7 +102,7 @@ class Recorder:
             self.close()
             if is_from_signal_handler(error.__traceback__):
                 raise
-            self._cell.notices.log_error("cannot record a witness")
+            self._context.notices.log_error("cannot record a witness")
         finally:
             self._cost += time.thread_time() - began
             self._is_busy = False
@@ -111,9 +111,9 @@ class Recorder:
         if self._events is not None:
             events, self._events = self._events, _state.count_traced_events()
             self._cost += EVENT_S * (self._events - events)
-        if self._cell.witness.is_thorough and self._count < NEAR_STEPS:
+        if self._is_thorough() and self._count < NEAR_STEPS:
             return True
-        first = max(FIRST_SHARE * self._cell.schedule.expected_interval(), FIRST_MIN_S)
+        first = max(FIRST_SHARE * self._context.schedule.expected_interval(), FIRST_MIN_S)
         if self._count < SURVEYED_STEPS:
             first = max(first, FIRST_STEPS_S)
         return self._cost <= first + TIME_SHARE * (time.monotonic() - self._started)
@@ -123,7 +123,7 @@ class Recorder:
     def start(self, levels: list[Level]) -> None:
         """Begins at the savepoint's boundary."""
         self._guarded(lambda: self._begin(levels))
-        timer = self._cell.host.timer
+        timer = self._context.host.timer
         timer.call_soon(timer.call_later, DISTANCE_MIN_S, self._on_timer)
 
     def _begin(self, levels: list[Level]) -> None:
@@ -156,12 +156,12 @@ class Recorder:
         if self._is_closed:
             return
         elapsed = time.monotonic() - self._started
-        interval = self._cell.schedule.expected_interval()
+        interval = self._context.schedule.expected_interval()
         is_due = elapsed >= self._due_at
         if is_due:
             distance = min(GROWTH * elapsed, LATE_GROWTH * max(elapsed, interval))
             self._due_at = elapsed + max(distance, DISTANCE_MIN_S)
-        self._cell.host.timer.call_later(min(self._due_at - elapsed, TICK_MAX_S), self._on_timer)
+        self._context.host.timer.call_later(min(self._due_at - elapsed, TICK_MAX_S), self._on_timer)
         if self._store is not None and self._count and elapsed >= self._send_at:
             self._send_at = SEND_GROWTH * elapsed
             if text := steps.thin(self._lines, TEXT_MAX - len(steps.mark_line(steps.STOPPED))):
@@ -176,12 +176,12 @@ class Recorder:
 
     def _on_poll(self) -> None:
         self._is_polled = False
-        if os.getpid() == self._pid and not self._cell.is_engaged and not parsing.may_be_parsing():
+        if os.getpid() == self._pid and not self._context.activity.is_engaged and not parsing.may_be_parsing():
             self._guarded(self._review)
 
     def _review(self) -> None:
         """Chooses the loops for the next step, unless the passes of the savepoint's loop are being counted."""
-        if self._cell.pause.error is not None:
+        if self._context.activity.has_stopped:
             self.close()
             return
         if not self._is_affordable() or not self._follower.is_tracing:
@@ -209,7 +209,7 @@ class Recorder:
         own_functions = [hop.function for hop in self._series[0].route] if self._series else []
         levels: list[Level] = []
         with contextlib.suppress(NotResumable):  # the levels further out remain
-            for level in call_stack.descend(sys._getframe(), self._cell.code, self._cell.host):
+            for level in call_stack.descend(sys._getframe(), self._context.code, self._context.host):
                 is_on_route = own_functions[len(levels):len(levels) + 1] == [places.function_of(level)]
                 if places.is_adapted(level) or (call_stack.is_toolkit(level.frame) and not is_on_route):
                     break
@@ -289,7 +289,7 @@ class Recorder:
         if self._find_series(route) is not None or len(self._series) >= SERIES_MAX or not self._await_devices():
             return
         with saving_quietly():
-            chosen = probes.choose(levels, self._cell.namespace)
+            chosen = probes.choose(levels, self._context.namespace)
             values = observation.read_values(levels, chosen, range(len(chosen)))
             series = Series(route, chosen, list(map(values.get, range(len(chosen)))), self._read_loss(levels))
         self._series.append(series)
@@ -306,7 +306,7 @@ class Recorder:
                               self._read_loss(levels), observation.has_own_threads())
         self._append(steps.step_line(step, series))
         self._count += 1
-        execution = self._cell.execution
+        execution = self._context.execution
         execution.witnessed_steps = max(execution.witnessed_steps + 1, passes or 0)
         if passes is None or passes >= SURVEYED_STEPS:
             self._narrow(step)
@@ -325,6 +325,6 @@ class Recorder:
     def _append(self, line: str) -> None:
         self._lines.append(line)
         try:
-            storage.append(self._cell.files, self._folder, line)
+            steps.append(self._context.execution.files, self._folder, line)
         except FileNotFoundError:  # the undo log has given way, or its savepoint was withdrawn
             self.close()

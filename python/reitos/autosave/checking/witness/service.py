@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verification import DIFFERS, PENDING, WORST_FIRST, Verification
 from reitos.state.common.event import Event
 from reitos.state.daemon.witness_store import WitnessStore
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from reitos.autosave.checking.witness.recorder import Recorder
     from reitos.autosave.checking.witness.verifier import Verifier
     from reitos.autosave.continuing.continued_output import ContinuedOutput
-    from reitos.autosave.saving.running_cell import RunningCell
 
 
 def _rank_of(record: dict[str, Any]) -> tuple[int, int]:
@@ -27,8 +27,9 @@ def _rank_of(record: dict[str, Any]) -> tuple[int, int]:
 class Witnessing:
     """Of one cell. For the main thread."""
 
-    def __init__(self, cell: RunningCell, saver: Saver) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, saver: Saver) -> None:
+        self._context = context  # for the recorders
+        self._execution = context.execution
         self._saver = saver
         self.store = WitnessStore(saver)
         self.is_thorough = False  # a drill waits for the first steps, so they are recorded whatever they cost
@@ -37,7 +38,6 @@ class Witnessing:
         self._verifier: Verifier | None = None
         self._output: ContinuedOutput | None = None  # set with the verifier
         self._is_recordable = False  # the loop of the savepoint that is being taken can have a witness
-        cell.pause.reached.subscribe(self._mark_final)
 
     # ---- recording ----
 
@@ -48,8 +48,8 @@ class Witnessing:
 
     def is_expected(self) -> bool:
         """Returns whether the loop is to go on after the savepoint that is being taken."""
-        schedule = self._cell.schedule
-        is_at_boundary = self._cell.execution.counters is not None and self._is_recordable
+        schedule = self._context.schedule
+        is_at_boundary = self._execution.counters is not None and self._is_recordable
         return is_at_boundary and not schedule.urgent and not schedule.may_stop_cell()
 
     def on_savepoint(self) -> None:
@@ -57,34 +57,34 @@ class Witnessing:
         if self._recorder is not None:
             self._recorder.close()
         self._recorder = None
-        self._cell.execution.witnessed_steps = 0
+        self._execution.witnessed_steps = 0
 
-    def after_savepoint(self, levels: list[Level]) -> None:
-        """Starts the witness of the savepoint at this boundary."""
+    def after_savepoint(self, levels: list[Level], is_final: bool) -> None:
+        """Starts the witness of the savepoint at this boundary. If `is_final`, an interrupt follows instead."""
         from reitos.autosave.checking.witness import places
         from reitos.autosave.checking.witness.recorder import Recorder
-        cell = self._cell
-        folder = cell.execution.unsaved.log
+        folder = self._execution.unsaved.log
         if folder is None or not self._is_recordable:
             return
-        if cell.interruption.is_waiting:
-            self._mark_final()
+        if is_final:
+            self.mark_final()
             return
         if places.is_polling(levels):
             return
-        self._recorder = Recorder(cell, folder, self.store if cell.files.is_mirrored else None)
+        store = self.store if self._execution.files.is_mirrored else None
+        self._recorder = Recorder(self._context, folder, store, lambda: self.is_thorough)
         self._recorder.start(levels)
 
-    def _mark_final(self) -> None:
+    def mark_final(self) -> None:
         """Records that no step follows the savepoint. The request to stop may have come while it was taken."""
-        from reitos.autosave.checking.witness import steps, storage
-        folder = self._cell.execution.unsaved.log
+        from reitos.autosave.checking.witness import steps
+        folder = self._execution.unsaved.log
         if folder is None:
             return
         try:
-            storage.append(self._cell.files, folder, steps.header_line() + steps.mark_line(steps.FINAL))
+            steps.append(self._execution.files, folder, steps.header_line() + steps.mark_line(steps.FINAL))
         except OSError as error:
-            self._cell.notices.log(f"cannot record that the run stops at its savepoint: {error}")
+            self._context.notices.log(f"cannot record that the run stops at its savepoint: {error}")
 
     def suspend(self) -> None:
         """Gives up the trace function, for a savepoint. That ends a comparison."""
@@ -114,16 +114,15 @@ class Witnessing:
 
     def report(self, result: Verification, is_shown: bool) -> None:
         """Stores a result and shows it. Ranks show a difference at once, and otherwise the worst of all."""
-        cell = self._cell
         if result.is_decisive:
             self.differed.emit(result)
-        cell.execution.verification = result
+        self._execution.verification = result
         self._saver.status_changed.emit()
         if result.state == PENDING:
             return
         text = result.text if is_shown else ""
-        if cell.ranks:
-            results = cell.ranks.share_verification({**result.to_record(), "notice": messages.to_record(text)})
+        if ranks := self._execution.ranks:
+            results = ranks.share_verification({**result.to_record(), "notice": messages.to_record(text)})
             if result.state != DIFFERS:
                 text = messages.from_record(min(results, key=_rank_of)["notice"]) if results else ""
         if text:

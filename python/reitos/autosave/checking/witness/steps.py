@@ -1,14 +1,22 @@
-"""A witness as data and as JSON lines, to which each recorded step adds one (docs/internals/witness.md)."""
+"""A witness as data and as JSON lines, to which each recorded step adds one (docs/internals/witness.md).
+
+Its file is in the folder of its savepoint's undo log, so that both are removed together.
+It is not flushed. It survives the end of the process, and after a power cut it may only be shorter.
+"""
 
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import dataclass, field
 from typing import Any
 
+from reitos import _state
 from reitos.autosave.checking.witness.places import Hop, Position, Route
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint
+from reitos.autosave.files import write_counter
+from reitos.autosave.files.written_files import WrittenFiles
 
 FORMAT = 1
 FILE = "witness"  # in the folder of the savepoint's undo log
@@ -16,6 +24,7 @@ UNCHANGED = 0  # in place of a fingerprint that equals the baseline's
 INCOMPLETE = "incomplete"  # the run went on, but no further steps could be recorded
 FINAL = "final"  # the run was paused or interrupted at the savepoint after all
 STOPPED = "stopped"  # a continuation was stopped, so --apply now overrules that
+BYTES_MAX = 8 << 20  # far more than a recorder writes
 
 
 @dataclass
@@ -141,3 +150,29 @@ def thin(lines: list[str], size_max: int) -> str:
             return ""
         del kept[steps[-2]]
     return "".join(kept)
+
+
+# ---- the file ----
+
+
+def append(files: WrittenFiles, folder: str, line: str) -> None:
+    """Adds a line, which counts neither as the run's output nor as a side effect. Raises OSError."""
+    was_muted = _state.mute_effects(True)
+    try:
+        with files.unobserved():
+            fd = os.open(os.path.join(folder, FILE), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            try:
+                write_counter.write_uncounted(fd, line.encode("ascii"), os.fstat(fd).st_size)
+            finally:
+                os.close(fd)
+    finally:
+        _state.mute_effects(was_muted)
+
+
+def read(files: WrittenFiles, folder: str) -> str | None:
+    """Returns the text of the witness in this folder, or None if there is none. Raises OSError."""
+    try:
+        with files.unobserved(), open(os.path.join(folder, FILE), "rb") as file:
+            return file.read(BYTES_MAX).decode("ascii", "replace")
+    except FileNotFoundError:
+        return None

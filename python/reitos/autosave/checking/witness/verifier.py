@@ -21,30 +21,30 @@ import os
 import textwrap
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from reitos import _state
-from reitos.autosave.checking.witness import observation, places, steps, storage, volatile
-from reitos.autosave.checking.witness.comparison import Comparison, LossWatch
+from reitos.autosave.checking.witness import observation, places, probes, steps, volatile
+from reitos.autosave.checking.witness.comparison import Comparison, Difference, LossWatch
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Position, Route
 from reitos.autosave.checking.witness.recorder import NEAR_STEPS
-from reitos.autosave.checking.witness.results import StepLabel, Results
 from reitos.autosave.checking.witness.steps import StepRecord
 from reitos.autosave.frames import progress, watcher
 from reitos.autosave.frames.call_stack import Level
-from reitos.autosave.records.verification import PENDING, Verification
+from reitos.autosave.frames.context import CellContext
+from reitos.autosave.records.verification import CLOSE, DIFFERS, NOT_VERIFIED, PENDING, VERIFIED, Verification
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
 from reitos.state.common import continue_options, names
 from reitos.state.common.quiet_warnings import saving_quietly
+from reitos.state.common.reflection import class_name
 from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.state.daemon.witness_store import WitnessStore
 from reitos.state.process import modules
 from reitos.wording.messages import message
 
 if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
     from reitos.autosave.saving.timeline.savepoints import Autosave
 
 POLL_S = 1
@@ -54,6 +54,95 @@ PATIENCE_MIN_S = 20
 LAG_MAX_S = 20  # with as long again as the steps took: how far the repetition may fall behind
 SEARCH_FREE_S = 0.5  # with SEARCH_SHARE of the time so far: what reading the positions of one loop may cost
 SEARCH_SHARE = 0.5
+DIGITS = 4, 8, 17  # tried in turn, for two numbers in a notice
+
+
+# ---- the result, in one line ----
+
+
+class StepLabel(NamedTuple):
+    """How a notice names a compared step."""
+
+    steps: int  # since the savepoint
+    counters: str  # as in "epoch=3 step=120"; may be empty
+
+    def describe(self) -> str:
+        if self.counters:
+            return message("witness-step-with-counters", number=self.steps, counters=self.counters)
+        return message("witness-step", number=self.steps)
+
+
+def _format_apart(first: float, second: float) -> tuple[str, str]:
+    """Returns both numbers, with as few digits as tell them apart."""
+    for digits in DIGITS:
+        texts = f"{first:.{digits}g}", f"{second:.{digits}g}"
+        if texts[0] != texts[1]:
+            break
+    return texts
+
+
+def _describe(difference: Difference) -> str:
+    name = difference.probe.describe()
+    if difference.probe.role == probes.GENERATOR:
+        return message("witness-other-generator", name=name)
+    if difference.probe.role == probes.BATCH:
+        return message("witness-other-batch", name=name)
+    if len(difference.old.sums) == len(difference.new.sums) == 1 and difference.distance:
+        new, old = _format_apart(difference.new.sums[0], difference.old.sums[0])
+        if not difference.old.rounding and not difference.new.rounding:
+            new, old = f"{difference.new.sums[0]:.0f}", f"{difference.old.sums[0]:.0f}"
+        return message("witness-other-number", name=name, new=new, old=old)
+    return message("witness-other-values", name=name)
+
+
+def _count(steps: int, is_complete: bool) -> str:
+    if steps == 1:
+        return message("witness-one-step" if is_complete else "witness-first-step")
+    return message("witness-all-steps" if is_complete else "witness-first-steps", count=f"{steps:,}")
+
+
+def _without_witness(is_expected: bool) -> Verification:
+    return Verification(NOT_VERIFIED, message("witness-missing" if is_expected else "witness-not-needed"))
+
+
+def _without_comparison() -> Verification:
+    return Verification(NOT_VERIFIED, message("witness-not-reached"))
+
+
+def _result_of_match(comparison: Comparison, place: StepLabel, is_complete: bool) -> Verification:
+    """Returns the result of a comparison that has found no difference that counts."""
+    matched = _count(place.steps, is_complete)
+    if not comparison.has_evidence:
+        return Verification(NOT_VERIFIED, message("witness-without-values"), place.steps)
+    if close := comparison.first_close:
+        text = message("witness-close", matched=matched, name=close.probe.describe())
+        return Verification(CLOSE, text, place.steps)
+    return Verification(VERIFIED, message("witness-verified", matched=matched), place.steps)
+
+
+def _result_of_difference(difference: Difference, place: StepLabel, is_decisive: bool,
+                          has_changes: bool) -> Verification:
+    """If a plan has changed the run, a difference proves nothing."""
+    step = place.describe()
+    if has_changes:
+        text = message("witness-changed", step=step, difference=_describe(difference))
+        return Verification(NOT_VERIFIED, text, place.steps)
+    text = message("witness-differs", step=step, difference=_describe(difference))
+    return Verification(DIFFERS, text, place.steps, is_decisive=is_decisive)
+
+
+def _result_of_damage(name: str, loss: float, worst: float, place: StepLabel) -> Verification:
+    text = message("witness-damage", step=place.describe(), name=name, new=f"{loss:.4g}",
+                   old=f"{worst:.4g}")
+    return Verification(DIFFERS, text, place.steps, has_stopped=True)
+
+
+def _result_of_error(error: BaseException, passes: int) -> Verification:
+    text = message("witness-raised", number=passes + 1, error=class_name(type(error))[1])
+    return Verification(DIFFERS, text, passes, has_stopped=True, is_decisive=True)
+
+
+# ---- the comparison ----
 
 
 class RunStopped(BaseException):
@@ -67,23 +156,30 @@ class RunStopped(BaseException):
 class Verifier:
     """Of one continuation. For the main thread, except _on_timer()."""
 
-    def __init__(self, cell: RunningCell, savepoint: Autosave, store: WitnessStore) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, savepoint: Autosave, store: WitnessStore,
+                 report: Callable[[Verification, bool], None],
+                 stop: Callable[[BaseException, list[Level]], None]) -> None:
+        """report(result, is_shown) gets each result. stop(error, levels) ends a damaged run at a boundary."""
+        self._context = context
+        self._files = context.execution.files
+        self._schedule = context.schedule
+        self._report = report
+        self._stop = stop
         self._log = savepoint.undo_log
         self._earlier = savepoint.verification
         self._store = store
         self._pid = os.getpid()
-        self._folder = cell.files.find_log(self._log)
+        self._folder = self._files.find_log(self._log)
         self._text = self._read()
         self._witness = steps.parse(self._text)
         # Every rank overrules the stop, even if another one has ended the job before it could stop itself.
-        marks = cell.execution.gather("witness", sorted(self._witness.marks))
+        marks = context.execution.gather("witness", sorted(self._witness.marks))
         self._may_stop = steps.STOPPED not in marks or not continue_options.has_just_accepted()
 
-        self._follower = Follower(cell.code, cell.host, self._on_pass, self._guarded)
+        self._follower = Follower(context.code, context.host, self._on_pass, self._guarded)
         self._comparison = Comparison(self._witness, lambda: volatile.find(self._list_sources()))
         self._losses = LossWatch(self._witness)
-        self._results = Results(has_changes=False)
+        self._has_changes = False  # a plan has changed the run
         self._library_texts: list[str] = []  # of the functions that run at the compared step
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
@@ -100,9 +196,9 @@ class Verifier:
 
     def _read(self) -> str:
         try:
-            text = storage.read(self._cell.files, self._folder) if self._folder else None
+            text = steps.read(self._files, self._folder) if self._folder else None
         except OSError:
-            self._cell.notices.log_error("cannot read the witness")
+            self._context.notices.log_error("cannot read the witness")
             text = None
         if text is None and self._log:
             self._folder = None
@@ -110,12 +206,12 @@ class Verifier:
         return text or ""
 
     def _list_sources(self) -> Iterator[str]:
-        cell = self._cell
-        for source in dict.fromkeys([cell.source, *names.cell_sources(cell.namespace)]):
-            python = cell.host.to_python(source)
+        context = self._context
+        for source in dict.fromkeys([context.execution.source, *names.cell_sources(context.namespace)]):
+            python = context.host.to_python(source)
             yield python
             if source.lstrip().startswith("%%"):  # the body of a magic has become a string
-                yield cell.host.to_python(source.lstrip().partition("\n")[2])
+                yield context.host.to_python(source.lstrip().partition("\n")[2])
         yield from map(textwrap.dedent, self._library_texts)
         for name in sorted(own_modules):
             yield from (text.decode(errors="replace") for text in modules.known_texts(name)[-1:])
@@ -130,7 +226,7 @@ class Verifier:
             self.finish()
             if is_from_signal_handler(error.__traceback__):
                 raise
-            self._cell.notices.log_error("cannot compare with the witness")
+            self._context.notices.log_error("cannot compare with the witness")
         finally:
             self._is_busy = False
 
@@ -142,39 +238,39 @@ class Verifier:
         is_expected: the first attempt went on after the savepoint. has_changes: a plan has changed the run.
         running: the frames that a set-up has entered already.
         """
-        self._results = Results(has_changes)
+        self._has_changes = has_changes
         if not self._waiting:
             is_expected &= steps.FINAL not in self._witness.marks
-            result = self._results.without_witness(is_expected)
+            result = _without_witness(is_expected)
             if self._earlier and self._earlier.state != PENDING and not is_expected and not has_changes:
                 result = self._earlier  # a pause, as after a drill, does not undo it
             self._publish(result, is_shown=is_expected)
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
         if not self._follower.start(routes, running):
-            self._publish(self._results.without_comparison())
+            self._publish(_without_comparison())
             return
-        self._is_active = self._cell.schedule.is_held = True
+        self._is_active = self._schedule.is_held = True
         self._started = time.monotonic()
         self._extend_deadline(0, 1 if has_changes else FIRST_STEP_INTERVALS)
         self._publish(Verification(PENDING, message("witness-pending")), is_shown=False)
-        timer = self._cell.host.timer
+        timer = self._context.host.timer
         timer.call_soon(timer.call_later, POLL_S, self._on_timer)
 
     def _extend_deadline(self, seconds: float, intervals: float = 1) -> None:
         """Sets the time by which the next step must come. `seconds` is the last one's in the first attempt."""
-        patience = max(intervals * self._cell.schedule.interval, PATIENCE_MIN_S)
+        patience = max(intervals * self._schedule.interval, PATIENCE_MIN_S)
         self._deadline = time.monotonic() + SLOWDOWN * (self._waiting[0].seconds - seconds) + patience
 
     def _on_timer(self) -> None:
         if not self._is_active:
             return
-        self._cell.host.timer.call_later(POLL_S, self._on_timer)
+        self._context.host.timer.call_later(POLL_S, self._on_timer)
         watcher.prevent_spinning()
         if gate.is_waiting():
             self._deadline += POLL_S
         if time.monotonic() >= self._deadline:
-            self._cell.schedule.is_held = False  # the main thread may be in a long call
+            self._schedule.is_held = False  # the main thread may be in a long call
         if not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._on_poll):
@@ -182,11 +278,11 @@ class Verifier:
 
     def _on_poll(self) -> None:
         self._is_polled = False
-        if os.getpid() == self._pid and (not self._cell.schedule.is_held or not self._follower.is_tracing):
+        if os.getpid() == self._pid and (not self._schedule.is_held or not self._follower.is_tracing):
             self._guarded(self.finish)
 
     def _end(self) -> None:
-        self._is_active = self._cell.schedule.is_held = False
+        self._is_active = self._schedule.is_held = False
         self._follower.stop()
 
     def finish(self, is_quiet: bool = False) -> None:
@@ -197,20 +293,20 @@ class Verifier:
         if self._comparison.first_difference:
             return  # it has been reported
         if not self._place.steps:
-            self._publish(self._results.without_comparison(), is_shown=not is_quiet)
+            self._publish(_without_comparison(), is_shown=not is_quiet)
             return
         is_complete = self._is_complete and not self._waiting
-        self._publish(self._results.of_match(self._comparison, self._place, is_complete))
+        self._publish(_result_of_match(self._comparison, self._place, is_complete))
 
     def on_error(self, error: BaseException) -> None:
         """Reports an exception that ends the cell before it has come as far as the first attempt."""
         if not self._is_active or os.getpid() != self._pid or not isinstance(error, Exception):
             return
         self._end()
-        self._publish(self._results.of_error(error, self._count_steps()))
+        self._publish(_result_of_error(error, self._count_steps()))
 
     def _publish(self, result: Verification, is_shown: bool = True) -> None:
-        self._cell.witness.report(result, is_shown)
+        self._report(result, is_shown)
 
     # ---- at a boundary ----
 
@@ -229,7 +325,7 @@ class Verifier:
                 self._extend_deadline(old.seconds)
         elif self._losses.has_doubt and observation.await_devices():  # the witness's next step may be far off
             self._watch_loss(observation.read_loss(levels, self._witness.loss_name)[1], levels)
-        is_settled = self._results.has_changes and self._comparison.first_difference is not None
+        is_settled = self._has_changes and self._comparison.first_difference is not None
         if is_settled and self._passes[route] >= NEAR_STEPS:  # positions may have changed too
             self._waiting.clear()
         if not self._waiting and not self._losses.has_doubt:
@@ -284,8 +380,8 @@ class Verifier:
         had_differed = self._comparison.first_difference is not None
         self._comparison.add(old, new)
         if not had_differed and (difference := self._comparison.first_difference):
-            self._publish(self._results.of_difference(difference, self._place,
-                                                      self._comparison.is_decisive(difference)))
+            is_decisive = self._comparison.is_decisive(difference)
+            self._publish(_result_of_difference(difference, self._place, is_decisive, self._has_changes))
         self._watch_loss(new.loss, levels)
 
     def _read_loss(self, old: StepRecord, levels: list[Level]) -> float | None:
@@ -314,9 +410,9 @@ class Verifier:
         self._end()
         self._mark_stopped()
         place = self._describe_place(levels)
-        self._publish(self._results.of_damage(self._witness.loss_name, loss, self._losses.worst, place))
-        error = SystemExit(1) if self._cell.host.is_script else RunStopped(message("witness-stop-error"))
-        self._cell.stop_at_boundary(error, levels)
+        self._publish(_result_of_damage(self._witness.loss_name, loss, self._losses.worst, place))
+        error = SystemExit(1) if self._context.host.is_script else RunStopped(message("witness-stop-error"))
+        self._stop(error, levels)
 
     def _mark_stopped(self) -> None:
         line = steps.mark_line(steps.STOPPED)
@@ -326,6 +422,6 @@ class Verifier:
             self._store.send(self._log, self._text + line)
             return
         try:
-            storage.append(self._cell.files, self._folder, line)
+            steps.append(self._files, self._folder, line)
         except OSError:
-            self._cell.notices.log_error("cannot record that the run was stopped")
+            self._context.notices.log_error("cannot record that the run was stopped")

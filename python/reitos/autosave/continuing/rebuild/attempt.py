@@ -139,7 +139,8 @@ class Attempt:
         if not self._command.dry_run:
             self._outputs.recover()
         self._check(plan)
-        self._verifier = Verifier(cell, autosave, cell.witness.store)
+        self._verifier = Verifier(cell.context, autosave, cell.witness.store, cell.witness.report,
+                                  cell.stop_at_boundary)
         self._follower = Follower(self._steps, cell.code, self)
         self._outputs.enter()
         cell.resumption = self

@@ -15,13 +15,14 @@ from __future__ import annotations
 
 import ast
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from reitos.autosave import NotResumable
 from reitos.autosave.checking.protection import LOAD_FAILURE_CODES
 from reitos.autosave.checking.reach.obstacles import LOOPS, Inexact
 from reitos.autosave.frames.boundaries import Site, site_of
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
 from reitos.autosave.records.verdict import FAILED
 from reitos.autosave.records.ways import Gaps
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from reitos.autosave.checking.reach.needs import Needs
     from reitos.autosave.frames.call_stack import Level
     from reitos.autosave.frames.position import Position
-    from reitos.autosave.saving.running_cell import RunningCell
     from reitos.state.saving.changes import Changes
     from reitos.state.saving.saver import Saver
 
@@ -72,16 +72,21 @@ def _is_outermost(levels: list[Level]) -> bool:
 class NotebookRebuilding(Rebuilding):
     """`is_possible` becomes true once the earlier cells are known."""
 
-    def __init__(self, cell: RunningCell, changes: Changes, saver: Saver) -> None:
-        super().__init__(cell, changes.forget)
+    def __init__(self, context: CellContext, changes: Changes, saver: Saver,
+                 on_rebuildable: Callable[[str], None]) -> None:
+        """on_rebuildable(why) is called if a savepoint that has failed its rehearsal can be rebuilt instead."""
+        super().__init__(context, changes.forget)
+        self._host = context.host
+        self._notices = context.notices
+        self._on_rebuildable = on_rebuildable
         self._ask = saver.ask
-        self.is_allowed = ways.is_allowed(REBUILD) and not cell.host.is_guest
+        self.is_allowed = ways.is_allowed(REBUILD) and not self._host.is_guest
         self.incomplete = _list_incomplete(changes)  # before the cell's first attempt
         self._set_up = Gaps("")  # its fields about the notebook go into each savepoint with gaps
         self._candidate: Candidate | None = None  # the last savepoint, until after_save()
-        self._failed: set[Site] = set()
-        self._has_gaps_in_image = False
-        self._has_no_plan = False
+        self._failed: set[Site] = set()  # the boundaries that have given a candidate before
+        self._has_gaps_in_image = False  # the last save, on which the next would be based, has gaps
+        self._has_no_plan = False  # earlier cells cannot make what the cell needs, so they are not tried again
 
     # ---- the earlier cells ----
 
@@ -97,15 +102,15 @@ class NotebookRebuilding(Rebuilding):
     def _find_set_up(self, reached: set[str]) -> bool:
         """Returns whether earlier cells can make what the cell needs, and remembers them. Not during a save."""
         from reitos.autosave.saving.gaps import earlier_cells
-        cell = self._cell
         if self._has_no_plan:
             return False
+        execution = self._execution
         try:
-            taken, own = earlier_cells.find_accesses(cell.source, cell.host)
-            past = earlier_cells.Past(self._ask, self._find_head(), cell.execution.key, cell.count)
-            plan = earlier_cells.plan(past, taken | (reached - own), self.incomplete, cell.host)
+            taken, own = earlier_cells.find_accesses(execution.source, self._host)
+            past = earlier_cells.Past(self._ask, self._find_head(), execution.key, execution.count)
+            plan = earlier_cells.plan(past, taken | (reached - own), self.incomplete, self._host)
         except (NotResumable, Refusal, Closed) as error:
-            cell.notices.log(f"cell [{cell.count}] cannot be rebuilt: {error}")
+            self._notices.log(f"cell [{execution.count}] cannot be rebuilt: {error}")
             self._has_no_plan = isinstance(error, NotResumable)
             return False
         self._set_up = self._set_up._replace(cells=plan.counts, variables=tuple(sorted(plan.names)),
@@ -122,8 +127,8 @@ class NotebookRebuilding(Rebuilding):
 
     def _review_rehearsal(self) -> None:
         """Protects a cell whose savepoint has not loaded on trial, if its set-up can make the variable."""
-        loaded = self._cell.execution.loaded
-        if not self.is_allowed or loaded is None or loaded.state != FAILED or self._cell.execution.inexact:
+        loaded = self._execution.loaded
+        if not self.is_allowed or loaded is None or loaded.state != FAILED or self._execution.inexact:
             return
         why = Note(loaded.why)
         if why.code not in LOAD_FAILURE_CODES:
@@ -134,7 +139,7 @@ class NotebookRebuilding(Rebuilding):
         self.incomplete.update(filter(None, [name]))
         if self._find_set_up({name}):
             reason = message("restoring-fails", why=why)
-            self._cell.protection.on_rebuildable(ways.name_cells(reason, self._set_up.cells))
+            self._on_rebuildable(ways.name_cells(reason, self._set_up.cells))
 
     def on_search(self, obstacle: str | None) -> bool:
         if code_of(obstacle) in NOT_REENTERED_CODES and self._is_last_resort() and not self.is_possible:
@@ -144,12 +149,13 @@ class NotebookRebuilding(Rebuilding):
     # ---- saving ----
 
     def _is_last_resort(self) -> bool:
-        execution = self._cell.execution
+        execution = self._execution
         return self.is_allowed and (execution.where is None or execution.gaps is not None)
 
     @contextlib.contextmanager
     def encoding(self) -> Iterator[None]:
-        execution = self._cell.execution
+        """Surrounds the encoding of any save. Only one at a loop's boundary may have gaps."""
+        execution = self._execution
         is_at_loop = execution.counters is not None
         has_gaps = self.keeps_gaps and is_at_loop
         if not has_gaps:
@@ -164,7 +170,7 @@ class NotebookRebuilding(Rebuilding):
             with placeholders.keeping_gaps() if has_gaps else contextlib.nullcontext():
                 yield
         finally:
-            if execution.last_name == last_name:
+            if execution.last_name == last_name:  # the savepoint that `gaps` describes is still the last
                 execution.gaps = gaps
 
     def drop_gaps(self) -> None:
@@ -173,16 +179,17 @@ class NotebookRebuilding(Rebuilding):
             self._forget_image()
 
     def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:
-        execution = self._cell.execution
-        if self.keeps_gaps:
+        """Returns the obstacle of the savepoint that was just encoded. The steps are those at the top."""
+        execution = self._execution
+        if self.keeps_gaps:  # step 4
             obstacle = super().review(needs, missing, site, position) or self._find_caveat(needs)
             if obstacle is not None:
-                self._cell.notices.log(f"gaps do not make the savepoint resumable, because {obstacle}")
+                self._notices.log(f"gaps do not make the savepoint resumable, because {obstacle}")
                 obstacle = Note(obstacle)  # no Inexact, because `--inexact` would restore the gaps
                 self._hopeless.add(site)
                 self.keeps_gaps = False
-            self._wants_repeat = not self.keeps_gaps
-        else:
+            self.wants_repeat = not self.keeps_gaps  # gaps were useless or needless: it saves without them
+        else:  # step 1; after_save() goes on with the candidate
             obstacle = needs.find_obstacle(missing)
             if obstacle is None:
                 obstacle = super().review(needs, missing, site, position)
@@ -197,14 +204,14 @@ class NotebookRebuilding(Rebuilding):
 
     def _find_caveat(self, needs: Needs) -> Inexact | None:
         from reitos.autosave.checking.reach import caveats
-        return caveats.as_obstacle(caveats.find(needs, needs.found), self._cell.host)
+        return caveats.as_obstacle(caveats.find(needs, needs.found), self._host)
 
     def _may_help(self, obstacle: str, needs: Needs, missing: Mapping[str, str]) -> bool:
         """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""
         if not has_code(obstacle, UNSAVED_CODES) or not self._is_last_resort() or self._has_no_plan:
             return False
         if why := self._find_caveat(needs) or self._find_unfillable(needs, missing):
-            self._cell.notices.log(f"gaps would not make the savepoint resumable, because {why}")
+            self._notices.log(f"gaps would not make the savepoint resumable, because {why}")
         return not why
 
     def _find_unfillable(self, needs: Needs, missing: Mapping[str, str]) -> str:
@@ -225,6 +232,7 @@ class NotebookRebuilding(Rebuilding):
         return ""
 
     def after_save(self, levels: list[Level]) -> None:
+        """Takes steps 2 and 3, which ask the daemon and so cannot be part of the save."""
         self._review_rehearsal()
         candidate, self._candidate = self._candidate, None
         if candidate is None:
@@ -234,4 +242,4 @@ class NotebookRebuilding(Rebuilding):
         self._failed.add(site)
         if is_lasting and self._find_set_up(candidate.reached):
             self._set_up = self._set_up._replace(is_inexact=candidate.is_inexact)
-            self.keeps_gaps = self._wants_repeat = True
+            self.keeps_gaps = self.wants_repeat = True

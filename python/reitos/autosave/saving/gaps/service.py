@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
 from reitos.autosave.records.ways import Gaps
 from reitos.autosave.saving.workers import workers
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from reitos.autosave.frames.boundaries import Site
     from reitos.autosave.frames.call_stack import Level
     from reitos.autosave.frames.position import Position
-    from reitos.autosave.saving.running_cell import RunningCell
 
 UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
@@ -44,21 +44,23 @@ NAMES_MAX = 20
 class Rebuilding:
     """Of one cell. For the main thread, but any may read the attributes."""
 
-    def __init__(self, cell: RunningCell, forget_image: Callable[[], None]) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, forget_image: Callable[[], None]) -> None:
+        self._code = context.code
+        self._execution = context.execution
+        self._schedule = context.schedule
         self._forget_image = forget_image  # makes the next save encode all variables
-        self.is_possible = cell.host.is_script and ways.is_allowed(REBUILD)
-        self.keeps_gaps = False
+        self.is_possible = context.host.is_script and ways.is_allowed(REBUILD)
+        self.keeps_gaps = False  # the next savepoint has placeholders for the objects that it cannot save
+        self.wants_repeat = False  # the last save has found that the cell must save again, in the other way
         self.reason = ""  # why this attempt was rebuilt, if it was
         self.cells: tuple[int, ...] = ()  # the earlier ones of a notebook that ran again for it
-        self.is_setting_up = False
+        self.is_setting_up = False  # the set-up is running again, so the cell takes no savepoint
         self.loaded: Event[[]] = Event()  # the set-up has ended, and the loop is about to go on
         self.fail: Callable[[str], NoReturn]  # ends a set-up; the host sets it
         self.give_up: Callable[[str], NoReturn]  # the same, for a cause that the host has found
         self._required = ""  # why no savepoint can be restored, whatever it holds
-        self._wants_repeat = False
-        self._hopeless: set[Site] = set()
-        self._blocked_since: float | None = None
+        self._hopeless: set[Site] = set()  # the boundaries at which gaps have not helped
+        self._blocked_since: float | None = None  # from then on, searches have found no loop to re-enter
         self._not_reentered = ""  # why the frames cannot be re-entered
         self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
         workers.observe_loaders()
@@ -70,18 +72,17 @@ class Rebuilding:
     def begin_set_up(self, why: str, give_up: Callable[[str], NoReturn]) -> None:
         self.reason = why
         self.give_up = give_up
-        self.is_setting_up = self._cell.schedule.is_held = True
+        self.is_setting_up = self._schedule.is_held = True
 
     def end_set_up(self, gaps: Gaps | None) -> None:
         """Lets the cell take savepoints again, in the manner of the one that it has loaded."""
-        cell = self._cell
-        self.is_setting_up = cell.schedule.is_held = False
-        cell.schedule.restart_interval()
-        cell.execution.gaps = gaps
+        self.is_setting_up = self._schedule.is_held = False
+        self._schedule.restart_interval()
+        self._execution.gaps = gaps
         self.keeps_gaps |= bool(gaps and gaps.kinds)
         if gaps and code_of(gaps.why) == "loop-not-reentered":
             self._not_reentered = gaps.why
-            cell.code.passes_any_call = True
+            self._code.passes_any_call = True
         self.loaded.emit()
 
     # ---- saving ----
@@ -95,17 +96,17 @@ class Rebuilding:
 
     def on_search(self, obstacle: str | None) -> bool:
         """Takes why the innermost frames have no boundary, if so. Returns whether to search them after all."""
-        cell, now = self._cell, time.monotonic()
-        has_restorable = cell.execution.where is not None and cell.execution.gaps is None
+        now = time.monotonic()
+        has_restorable = self._execution.where is not None and self._execution.gaps is None
         if not self.is_possible or has_restorable or code_of(obstacle) not in NOT_REENTERED_CODES:
             self._blocked_since = None
             return False
         self._blocked_since = self._blocked_since or now
-        patience = 0 if cell.schedule.urgent else min(BLOCKED_MAX_S, cell.schedule.interval / 2)
-        if cell.code.passes_any_call or now - self._blocked_since < patience:
+        patience = 0 if self._schedule.urgent else min(BLOCKED_MAX_S, self._schedule.interval / 2)
+        if self._code.passes_any_call or now - self._blocked_since < patience:
             return False
         self._not_reentered = message("loop-not-reentered")
-        cell.code.passes_any_call = True
+        self._code.passes_any_call = True
         return True
 
     def capture_workers(self) -> workers.SavedWorkers | None:
@@ -126,9 +127,12 @@ class Rebuilding:
         """Returns why the savepoint that was just encoded cannot be continued in either way, if so."""
         obstacle = needs.find_obstacle(missing)
         is_unsaved = has_code(obstacle, UNSAVED_CODES)
+        # An ordinary savepoint lacks an object. The cell is to save again at this boundary, with gaps.
         if is_unsaved and not self.keeps_gaps and self.is_possible and site not in self._hopeless:
-            self.keeps_gaps = self._wants_repeat = True
+            self.keeps_gaps = self.wants_repeat = True
             return message("saving-with-gaps")
+        # A savepoint that lacks nothing may still need rebuilding: for a library's state, or because its loop
+        # is reached through a call that cannot be re-entered. Its Gaps then have a reason and no names.
         why = self._required or (self._not_reentered if position.get("reached") else "")
         gaps = Gaps(why) if why else None
         if is_unsaved and self.keeps_gaps:
@@ -139,23 +143,27 @@ class Rebuilding:
                 self.keeps_gaps = bool(self._required)
             else:
                 obstacle = needs.find_inexact()
-        elif not self._required:
+        elif not self._required:  # no object is lacking any more, so the next savepoint is an ordinary one
             self.keeps_gaps = False
         if gaps and self._worker_obstacle:
             obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
         if obstacle is None:
-            self._cell.execution.gaps = gaps
-            self._cell.code.passes_any_call &= gaps is not None
+            self._execution.gaps = gaps
+            # After a savepoint that can be restored, only loops that can be re-entered count again.
+            self._code.passes_any_call &= gaps is not None
             self._blocked_since = None
         return obstacle
 
     def _find_gaps(self, needs: Needs, missing: Mapping[str, str], why: str) -> Gaps | None:
         """Returns the gaps that the rest of the cell can reach, or None if rebuilding cannot fill them."""
+        # A gap stands for a part of a variable, so none helps if a needed variable is missing as a whole.
         if needs.find_missing({name: missing[name] for name in missing if not library_state.is_entry(name)}):
             return None
         reached = list(needs.list_gaps())
         if not all(gap.is_renewable for _, gap in reached):
             return None
+        # A gap's trail leads from a variable to the unsaved object. The user is given the first label along it,
+        # or else the variable's name, with the class of that object.
         labels = needs.search().labels
         classes = [(next(filter(None, map(labels.get, map(id, gap.trail))), name), type(gap.trail[-1]))
                    for name, gap in reached]
@@ -170,11 +178,6 @@ class Rebuilding:
     def drop_gaps(self) -> None:
         """Makes a notebook's next version encode all variables in the ordinary way."""
 
-    @property
-    def wants_repeat(self) -> bool:
-        """Whether the last save has found that the next one must keep gaps."""
-        return self._wants_repeat
-
     def prepare_repeat(self) -> None:
-        self._wants_repeat = False
+        self.wants_repeat = False
         self._forget_image()

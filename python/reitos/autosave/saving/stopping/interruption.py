@@ -1,6 +1,6 @@
-"""Lets the first interrupt of a protected loop wait for a savepoint.
+"""Notices a cell's interrupts, and lets the first one of a protected loop wait for a savepoint.
 
-The normal path:
+The normal path of that wait:
 
 1. Python's default handler of SIGINT asks defers() (reitos_state/interrupt_filter.h). No handler is replaced,
    so a program's own handler, SIG_IGN and asyncio work as they do without REITOS.
@@ -36,16 +36,17 @@ from reitos.autosave import NotResumable
 from reitos.autosave.frames import call_stack
 from reitos.autosave.frames.boundaries import Boundaries
 from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.saving.stopping import interrupt_reach
 from reitos.patches.patching import Patch
 from reitos.resources import gate
 from reitos.state.common import gate_interrupt, held_interrupts
 from reitos.state.common.event import Event
 from reitos.state.common.timers import timers
+from reitos.state.daemon.channel import Descriptor
 from reitos.state.saving.saver import Saver
 
 if TYPE_CHECKING:
-    from reitos.autosave.saving.running_cell import RunningCell
     from reitos.autosave.saving.stopping import interrupt_scope
 
 POLL_S = 0.1
@@ -54,6 +55,83 @@ OWN_SIGNAL = r"\b(kill|killpg|pthread_kill|raise_signal|interrupt_main|default_i
 
 FILTER = Patch("The code of signal.default_int_handler",
                "Lets the first interrupt of a protected loop wait for a savepoint.")
+PIPE_BYTES = 65536
+
+_installed: Interrupts | None = None
+
+WAKEUP = Patch("signal.set_wakeup_fd, os.register_at_fork",
+               "Notices an interrupt that the running cell catches.")
+
+
+class Interrupts:
+    """Notices SIGINT between start() and stop(), also if the cell catches or handles it. For the main thread.
+
+    The interpreter writes the number of each signal to its wakeup descriptor, so no handler is replaced and no
+    traceback changes. While the cell uses that descriptor itself, as asyncio's add_signal_handler() does, only
+    an uncaught interrupt is noticed.
+    """
+
+    def __init__(self) -> None:
+        self._pipe: tuple[Descriptor, ...] = ()
+        self.has_arrived = False  # as of the last check()
+
+    def start(self) -> None:
+        """May be repeated, because a library may have reset the descriptor. Raises OSError."""
+        global _installed
+        if not self._pipe:
+            self._pipe = tuple(map(Descriptor, os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)))
+        if not all(end.ours() for end in self._pipe):  # the cell has closed them
+            self.stop()
+            return
+        _installed, writer = self, self._pipe[1].fd
+        other = WAKEUP.install(signal.set_wakeup_fd, writer, warn_on_full_buffer=False)
+        if other not in (-1, writer):
+            _reinstate(other)
+
+    def check(self) -> bool:
+        """Returns whether one has arrived since the last call."""
+        if not self._pipe or not self._pipe[0].ours():
+            return False
+        try:
+            is_new = signal.SIGINT in os.read(self._pipe[0].fd, PIPE_BYTES)
+        except BlockingIOError:
+            return False
+        if is_new:
+            self.has_arrived = True
+        return is_new
+
+    def note_arrival(self) -> None:
+        """Records an interrupt that the caller has delayed, and is about to raise."""
+        self.has_arrived = True
+
+    def forget(self) -> None:
+        """Call it once a savepoint lies past the interrupts so far."""
+        self.has_arrived = False
+
+    def stop(self) -> None:
+        global _installed
+        pipe, self._pipe = self._pipe, ()
+        if not pipe:
+            return
+        _installed, other = None, signal.set_wakeup_fd(-1)
+        if other not in (-1, pipe[1].fd):
+            _reinstate(other)
+        for end in pipe:
+            end.close()
+
+
+def _reinstate(descriptor: int) -> None:
+    with contextlib.suppress(OSError, ValueError):  # its owner has closed it
+        signal.set_wakeup_fd(descriptor)
+
+
+def _stop_in_child() -> None:
+    """A signal to a forked worker does not interrupt the cell."""
+    if _installed is not None:
+        _installed.stop()
+
+
+WAKEUP.install(os.register_at_fork, after_in_child=_stop_in_child)
 
 
 class Command(Protocol):
@@ -76,10 +154,20 @@ def _has_signalled_itself(frame: FrameType) -> bool:
 
 
 class Interruption:
-    """Of one cell. For the main thread, except where noted."""
+    """Delays an interrupt of one cell. For the main thread, except where noted."""
 
-    def __init__(self, cell: RunningCell, boundaries: Boundaries, saver: Saver) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, saver: Saver, boundaries: Boundaries,
+                 watch: Callable[[], None], poll: Callable[[], object]) -> None:
+        """watch() starts the search for a boundary at once, and poll() does so from the timer's thread."""
+        self._host = context.host
+        self._notices = context.notices
+        self._code = context.code
+        self._execution = context.execution
+        self._schedule = context.schedule
+        self._activity = context.activity
+        self.interrupts = Interrupts()  # those since the last resumable savepoint
+        self._watch = watch
+        self._poll_cell = poll
         self._boundaries = boundaries
         self._saver = saver
         self._pid = os.getpid()
@@ -89,7 +177,7 @@ class Interruption:
         self._command: Command | None = None
         self._scope: interrupt_scope.Scope | None = None  # while an interrupt waits in a loop
         self._deadline: float | None = None  # monotonic; while any interrupt waits
-        self._is_deciding = False
+        self._is_deciding = False  # defers() is running, which another signal may interrupt
         self._has_saved = False  # for the waiting interrupt
         self._is_spent = False  # a savepoint in the code that handles an interrupt would hide the loop's
 
@@ -111,17 +199,19 @@ class Interruption:
             if self._decide(frame):
                 return True
         except Exception:
-            self._cell.notices.log_error("cannot delay an interrupt")
+            self._notices.log_error("cannot delay an interrupt")
         finally:
             self._is_deciding = False
         self._end()
         return False
 
     def _decide(self, frame: FrameType) -> bool:
+        """Returns whether the signal is to wait. If it is the first, this starts the wait."""
         if gate_interrupt.has_cancelled_call or not _has_default_handler() or _has_signalled_itself(frame):
             return False
         if self._deadline is not None and time.monotonic() >= self._deadline:
             return self._extend_for_command()
+        # A repeat is the same interrupt arriving once more, and not the user's second one.
         if held_interrupts.is_repeat() and (self._deadline is not None or self._is_spent):
             return True
         if self._deadline is not None or not self._is_worthwhile():
@@ -133,44 +223,43 @@ class Interruption:
         return is_deferred
 
     def _is_worthwhile(self) -> bool:
-        cell = self._cell
         if self._is_spent or self._saver.off or self._is_stopping() or gate.is_waiting():
             return False
-        if cell.execution.verdict and not cell.execution.verdict.is_protected:
+        verdict, ranks = self._execution.verdict, self._execution.ranks
+        if verdict and not verdict.is_protected:
             return False
-        if cell.ranks and not cell.ranks.can_step_aside():  # a parent may end its ranks as soon as it raises
+        if ranks and not ranks.can_step_aside():  # a parent may end its ranks as soon as it raises
             return False
-        if cell.execution.where is not None:
+        if self._execution.where is not None:
             return True
         return time.monotonic() - self._started >= timers.interrupt_work_min_s
 
     def _is_stopping(self) -> bool:
         """Returns whether the cell or its process is about to stop for another reason."""
-        schedule = self._cell.schedule
-        if self._saver.stopping or self._cell.pause.error is not None:
+        schedule = self._schedule
+        if self._saver.stopping or self._activity.has_stopped:
             return True
         return schedule.urgent or schedule.requested or schedule.pausing or schedule.preempting
 
     def _watch_loop(self, frame: FrameType) -> bool:
         """Makes a savepoint due, and returns whether the running loop may reach it."""
         from reitos.autosave.saving.stopping import interrupt_scope
-        cell = self._cell
         if call_stack.find_wait_for_children(frame):
             return False
         levels = []
         with contextlib.suppress(NotResumable):  # the loops further out remain
-            for level in call_stack.descend(frame, cell.code, cell.host):
+            for level in call_stack.descend(frame, self._code, self._host):
                 levels.append(level)
         scope = interrupt_scope.find(levels, frame)
         if scope is None or interrupt_reach.may_be_damaged(self._child_work):
             return False
         self._scope = scope
-        cell.schedule.interrupting = True
-        cell.watch(cell.library_ready_at())
+        self._schedule.interrupting = True
+        self._watch()
         if not self._boundaries.watch_exits(scope.exits, self.deliver):
             return False
-        cell.host.timer.schedule(self._poll)
-        return cell.is_engaged or not self._boundaries.is_futile()
+        self._host.timer.schedule(self._poll)
+        return self._activity.is_engaged or not self._boundaries.is_futile()
 
     def _set_deadline(self, seconds: float) -> None:
         self._deadline = time.monotonic() + seconds
@@ -180,11 +269,11 @@ class Interruption:
         """Finds the loops that start meanwhile, and ends the wait at a shutdown. For the timer's thread."""
         if not self.is_waiting:
             return
-        if self._saver.stopping and not self._cell.saving:
+        if self._saver.stopping and not self._activity.is_saving:
             self._set_deadline(0)
             return
-        self._cell.poll()
-        self._cell.host.timer.call_later(POLL_S, self._poll)
+        self._poll_cell()
+        self._host.timer.call_later(POLL_S, self._poll)
 
     # ---- at a boundary ----
 
@@ -192,7 +281,7 @@ class Interruption:
         """Returns whether a savepoint here would lose the waiting interrupt, or be its second one."""
         if not self.is_waiting:
             return False
-        return self._is_stopping() or not self._cell.schedule.interrupting
+        return self._is_stopping() or not self._schedule.interrupting
 
     def before_save(self) -> None:
         """Suspends the deadline until after_boundary()."""
@@ -201,20 +290,21 @@ class Interruption:
 
     def save_while_parked(self, save: Callable[[], None]) -> None:
         """Calls save() for an interrupt that has found the cell offloaded at a boundary (parking.py)."""
-        cell = self._cell
         if not gate.is_offloaded() or self._saver.off or self._is_stopping():
             return
-        cell.schedule.interrupting = True
+        self._schedule.interrupting = True
         try:
             save()
         finally:
-            cell.schedule.interrupting = False
-            cell.interrupts.has_arrived = True
-            cell.schedule.postpone()
+            self._schedule.interrupting = False
+            self.interrupts.note_arrival()
+            self._schedule.postpone()
             self._is_spent = True
         self.raising.emit()
 
     def on_savepoint(self) -> None:
+        """Records a resumable savepoint, which lies past all interrupts so far."""
+        self.interrupts.forget()
         self._has_saved = self.is_waiting
         self._is_spent = False
 
@@ -229,18 +319,18 @@ class Interruption:
         offsets = self._scope.find_places_to_raise(levels)
         if not offsets:
             self.deliver()
-        elif self._cell.schedule.interrupting:
-            self._cell.schedule.interrupting = False
+        elif self._schedule.interrupting:
+            self._schedule.interrupting = False
             self._boundaries.watch_exits({levels[-1].frame: offsets}, self.deliver)
             self._set_deadline(timers.interrupt_wait_s)
 
     def _is_search_over(self, scope: interrupt_scope.Scope, levels: list[Level]) -> bool:
         if self._has_saved or self.forbids_save() or self._boundaries.is_futile():
             return True
-        if self._cell.is_held_up_by_store:
+        if self._activity.is_held_up_by_store:
             return True
-        if self._cell.ranks:  # they pass boundaries until they meet
-            return not self._cell.ranks.can_save()
+        if ranks := self._execution.ranks:  # they pass boundaries until they meet
+            return not ranks.can_save()
         return scope.is_last_chance(levels)
 
     def deliver(self) -> None:
@@ -255,8 +345,8 @@ class Interruption:
     def _end(self) -> None:
         """Records that KeyboardInterrupt is about to be raised."""
         if self.is_waiting:
-            self._cell.interrupts.has_arrived = True
-            self._cell.schedule.postpone()
+            self.interrupts.note_arrival()
+            self._schedule.postpone()
             self._boundaries.stop()
             self.raising.emit()
         self.close()
@@ -270,7 +360,7 @@ class Interruption:
         self._deadline = None
         self._has_saved = False
         self._is_spent = True
-        self._cell.schedule.interrupting = False
+        self._schedule.interrupting = False
 
     # ---- commands ----
 

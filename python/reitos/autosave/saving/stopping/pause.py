@@ -1,4 +1,4 @@
-"""*Pause*: stops a running cell at its next savepoint. For a pause by the GPU's broker, see before_pause.py.
+"""*Pause*: stops a running cell at its next savepoint. For a pause by the GPU's broker, see parking.py.
 
 A request makes a savepoint due. Once one that the cell can continue from is on disk, CellPaused is raised at
 that boundary. It unwinds `finally` and `with` blocks, whose changes to variables and files come after the

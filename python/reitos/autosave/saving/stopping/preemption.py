@@ -21,7 +21,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from reitos.autosave import NotResumable
 from reitos.autosave.checking import protection
+from reitos.autosave.checking.rehearsal.rehearsals import Rehearsals
+from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import verdict
+from reitos.autosave.saving.stopping.interruption import Interruption
 from reitos.autosave.saving.timeline.savepoints import Autosave, find_named
 from reitos.state.common.event import Event
 from reitos.state.common.record import text_of
@@ -32,7 +35,6 @@ from reitos.wording.messages import message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.frames.position import Position
-    from reitos.autosave.saving.running_cell import RunningCell
 
 SWITCH = "REITOS_STEP_ASIDE"
 POLL_S = 0.05
@@ -65,21 +67,32 @@ def _describe_losses(reasons: list[str]) -> str:
 class Preemption:
     """Methods are for any thread, except where noted."""
 
-    def __init__(self, cell: RunningCell, queue: SaveQueue, saver: Saver) -> None:
-        self._cell = cell
+    def __init__(self, context: CellContext, queue: SaveQueue, saver: Saver, interruption: Interruption,
+                 rehearsals: Rehearsals, is_resuming: Callable[[], bool], poll: Callable[[], object]) -> None:
+        """is_resuming() is true while a continuing cell is being rewritten. poll() looks for a boundary."""
+        self._host = context.host
+        self._notices = context.notices
+        self._execution = context.execution
+        self._schedule = context.schedule
+        self._activity = context.activity
+        self._interruption = interruption
+        self._rehearsals = rehearsals
+        self._is_resuming = is_resuming
+        self._poll_cell = poll
         self._queue = queue
         self._saver = saver
-        self.rule: LossRule | None = None  # a host may set one; the default is a ProcessRule
+        self.rule: LossRule  # the host sets it before it passes on a request
         self.find_host_obstacle: Callable[[], str | None] = lambda: None  # why it could not start again
         self.changed: Event[[]] = Event()  # offer() has a new answer
         self.declined: Event[[str]] = Event()
-        self._announced: Offer | None = None
-        self._deadline = 0.0
+        self._announced: Offer | None = None  # what the scheduler was last told
+        self._deadline = 0.0  # monotonic; of the present request
         self._due_since: float | None = None  # of the next savepoint
         self._save_s = EXIT_S
         self._restart_s: float | None = None  # as measured
         self._loss: str | None = None  # what the last check has found
-        self._is_barred = bool(cell.execution.continued_from) and verdict.stored.read(self._bar) is not None
+        # An earlier process has failed to continue after it had stepped aside; see bar().
+        self._is_barred = bool(self._execution.continued_from) and verdict.stored.read(self._bar) is not None
         self._is_complete = False  # the last savepoint has compared every variable, as a request requires
         self._is_returning = False  # from on_return() until confirm_return()
         self._is_closed = False
@@ -88,23 +101,21 @@ class Preemption:
 
     def find_obstacle(self) -> str | None:
         """Returns why the run cannot step aside now, or None."""
-        cell = self._cell
         if obstacle := self._find_lasting_obstacle():
             return obstacle
-        if cell.resumption is not None or cell.command_obstacle is not None or not cell.is_in_loop():
+        is_in_command = self._activity.command_obstacle is not None
+        if self._is_resuming() or is_in_command or not self._activity.is_in_loop():
             return message("stay-outside-loop")
         return None
 
     def _find_lasting_obstacle(self) -> str | None:
         """Returns an obstacle that does not depend on where the main thread is."""
-        cell = self._cell
         if os.environ.get(SWITCH) == "off" or ambient.kept:
             return message("stay-turned-off")
         if self._is_barred:
             return message("stay-after-failure")
-        if self._is_closed or cell.schedule.urgent or cell.pause.is_pending or cell.pause.error is not None:
-            return message("stay-while-stopping")
-        if cell.interruption.is_waiting:
+        is_paused = self._schedule.pausing or self._activity.has_stopped
+        if is_paused or self._is_closed or self._schedule.urgent or self._interruption.is_waiting:
             return message("stay-while-stopping")
         if self._saver.off:
             return message("savepoints-off")
@@ -114,7 +125,7 @@ class Preemption:
 
     def _find_doubt(self) -> str | None:
         """Returns why the run's savepoints are not known to be exact and to load."""
-        execution = self._cell.execution
+        execution = self._execution
         found = execution.verdict
         if not protection.is_enabled():
             return message("check-off")
@@ -122,9 +133,9 @@ class Preemption:
             return message("check-pending")
         if found.state != verdict.CHECKED:
             return found.why
-        if found.why and not self._cell.host.is_script:  # later cells may need a variable that did not load
+        if found.why and not self._host.is_script:  # later cells may need a variable that did not load
             return found.why
-        if self._cell.protection.rehearsals.has_unchecked_classes():
+        if self._rehearsals.has_unchecked_classes():
             return message("check-pending")
         return execution.inexact or execution.caveat
 
@@ -134,7 +145,7 @@ class Preemption:
             return None
         restart_s = self._restart_s
         if restart_s is None:
-            restart_s = max(RESTART_MIN_S, self._cell.protection.rehearsals.load_s)
+            restart_s = max(RESTART_MIN_S, self._rehearsals.load_s)
         return Offer(self._save_s, restart_s)
 
     def announce(self) -> Offer | None:
@@ -144,7 +155,7 @@ class Preemption:
 
     def review(self) -> None:
         """Emits `changed` if the offer has. For the timer's thread."""
-        if self._cell.is_engaged:
+        if self._activity.is_engaged:
             return
         before = self._announced
         if self.announce() != before:
@@ -168,57 +179,53 @@ class Preemption:
         writing_s = now - started  # assumed to take as long as the capture
         self._save_s = now - (self._due_since or started) + writing_s + EXIT_S
         self._due_since = None
+        # The search for losses waits for a request. Once it has found one, each savepoint looks
+        # again, because the run makes no offer until that loss is gone.
         if was_requested or self._loss is not None:
             self._loss = self._find_loss(position)
 
     def _find_loss(self, position: Position) -> str | None:
         from reitos.autosave.frames.position import edited_scripts
         try:
-            with self._cell.files.unobserved():
+            with self._execution.files.unobserved():
                 if scripts := edited_scripts(position["top_levels"]):
                     return message("script-changed", path=scripts[0]["path"])
                 if obstacle := self.find_host_obstacle():
                     return obstacle
-                reasons = self._get_rule().obstacles()
+                reasons = self.rule.obstacles()
         except NotResumable as error:
             return reason_of(error)
         except Exception as error:
             return self._describe_error(error)
         return _describe_losses(reasons) if reasons else None
 
-    def _get_rule(self) -> LossRule:
-        if self.rule is None:
-            from reitos.autosave.saving.stopping.preemption_losses import ProcessRule
-            self.rule = ProcessRule(self._cell)
-        return self.rule
-
     def _describe_error(self, error: Exception) -> str:
-        self._cell.notices.log_error("cannot prepare to step aside")
+        self._notices.log_error("cannot prepare to step aside")
         return message("stay-after-error", why=text_of(error))
 
     # ---- a request ----
 
     @property
     def is_requested(self) -> bool:
-        return self._cell.schedule.preempting
+        return self._schedule.preempting
 
     def request(self, deadline: float) -> None:
         """Makes a savepoint due. The request is declined once time.monotonic() reaches `deadline`."""
         self._deadline = deadline
         if self.is_requested:
             return
-        self._cell.schedule.preempting = True
-        self._cell.host.timer.schedule(self._poll)
+        self._schedule.preempting = True
+        self._host.timer.schedule(self._poll)
 
     def withdraw(self) -> None:
-        self._cell.schedule.preempting = False
+        self._schedule.preempting = False
 
     def decline(self, why: str) -> None:
         """Ends the request, if there is one. The run goes on."""
         if not self.is_requested:
             return
         self.withdraw()
-        self._cell.notices.log(f"the run does not step aside, because {why}")
+        self._notices.log(f"the run does not step aside, because {why}")
         self.declined.emit(why)
 
     def _still_applies(self) -> bool:
@@ -231,8 +238,8 @@ class Preemption:
 
     def _poll(self) -> None:
         if self._still_applies():
-            self._cell.poll()
-            self._cell.host.timer.call_later(POLL_S, self._poll)
+            self._poll_cell()
+            self._host.timer.call_later(POLL_S, self._poll)
 
     def secure(self) -> Autosave | None:
         """Returns the savepoint once it is durable, or declines. Call it from a subscriber of `cell.saved`.
@@ -246,7 +253,7 @@ class Preemption:
                 self.decline(message("savepoint-unconfirmed"))
             if not self._still_applies():
                 return None
-            return find_named(self._saver.ask, self._cell.execution.last_name)
+            return find_named(self._saver.ask, self._execution.last_name)
         except Exception as error:
             self.decline(self._describe_error(error))
             return None
@@ -254,8 +261,8 @@ class Preemption:
     def depart(self) -> bool:
         """Takes the last steps after secure(). Returns whether the process may end. For the main thread."""
         try:
-            with self._cell.files.unobserved():
-                reasons = self._get_rule().prepare()
+            with self._execution.files.unobserved():
+                reasons = self.rule.prepare()
         except Exception as error:
             self.decline(self._describe_error(error))
             return False
@@ -271,12 +278,12 @@ class Preemption:
 
     @property
     def _bar(self) -> str:
-        return bar_name(self._cell.execution.key)
+        return bar_name(self._execution.key)
 
     def on_return(self, restart_s: float) -> None:
         """Records that the run has loaded its savepoint, and how long its restart took."""
         self._restart_s = restart_s
-        self._cell.protection.rehearsals.trust_inherited()
+        self._rehearsals.trust_inherited()
         self._is_barred = False
         self._is_returning = True
 
@@ -288,7 +295,7 @@ class Preemption:
         if not self._is_returning:
             return
         self._is_returning = False
-        with self._cell.files.unobserved():
+        with self._execution.files.unobserved():
             verdict.stored.remove(self._bar)
 
 

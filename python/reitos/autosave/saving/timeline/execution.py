@@ -7,7 +7,7 @@ import enum
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.files.checks import evidence, state_files, unsaved_time
@@ -136,6 +136,43 @@ class GoingBack:
         return last
 
 
+class Ranks(Protocol):
+    """The processes that must save together with this one; see reitos.script.ranks."""
+
+    def may_meet(self) -> bool:
+        """Returns whether meet() is worth a try at this boundary. It does not wait for other ranks."""
+
+    def works_alone(self) -> bool:
+        """Returns whether this rank's present loop seems to issue no collectives."""
+
+    def meet(self) -> bool:
+        """Returns whether all ranks save at this boundary. If they do, part() must follow."""
+
+    def find_obstacle(self) -> str | None:
+        """Returns why the ranks cannot continue from the savepoint that they are taking, or None."""
+
+    def part(self, is_resumable: bool) -> bool:
+        """Reports this rank's save to the others. Returns whether all have taken an exact savepoint."""
+
+    def prepare_repeat(self) -> None:
+        """Lets this rank save once more in the same round. It replaces part()."""
+
+    def require_set_up(self, library: str) -> bool:
+        """Records that only the set-up can make a library's state. Returns False if the job is not rebuilt."""
+
+    def agree_to_load(self, is_last: bool) -> bool:
+        """Returns whether all ranks end their set-up here. If not, raises NotResumable at the last loop."""
+
+    def can_save(self) -> bool:
+        """Returns whether all ranks may still take a savepoint."""
+
+    def can_step_aside(self) -> bool:
+        """Returns whether one launcher has started all ranks, and they still save."""
+
+    def share_verification(self, record: dict[str, Any]) -> list[dict[str, Any]] | None:
+        """Publishes this rank's result without waiting. Returns those of all ranks, if it was the last."""
+
+
 class WorkClock:
     """How long an execution has run, over all its attempts. Its savepoints carry this; see spared_work.py."""
 
@@ -207,7 +244,11 @@ class Worth(enum.IntEnum):
 
 
 class Execution:
-    """A cell that continues from the savepoint called `name` belongs to the execution that took it."""
+    """A cell that continues from the savepoint called `name` belongs to the execution that took it.
+
+    The parts of the running cell publish their results here, for its status and its savepoints: Protection
+    `verdict` and `loaded`, Rebuilding `gaps`, Divergence `divergence`, and Witnessing `verification`.
+    """
 
     def __init__(self, cells: CellTracker, files: WrittenFiles, on_change: Callable[[], None],
                  name: str = "", transcript: Transcript | None = None) -> None:
@@ -250,6 +291,7 @@ class Execution:
         self.unsaved = unsaved_time.UnsavedTime(files.unobserved)
         self.state_files = state_files.StateFiles(lambda: self.unsaved.log)
         self._outputs = Outputs()
+        self.ranks: Ranks | None = None  # set once the run has joined a job
         self.gather: evidence.Gather = evidence.alone
         self.point: Point | None = None  # of the savepoint that is being taken
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
