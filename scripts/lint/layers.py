@@ -7,8 +7,10 @@ that GROUPS lists for its own, so the core cannot depend on a tool. PYTHON_ALLOW
 the packages of `reitos`. The files of a folder in NO_CALL_CYCLES may not call one another in a cycle.
 
 A Python import counts also if it is inside a function, or is a call such as import_module("reitos.NAME"). The
-modules beside the packages have no allow-list, so the actual imports are checked for cycles too."""
+modules beside the packages have no allow-list, so the actual imports are checked for cycles too. No module of a
+package in NO_MODULE_CYCLES may be part of any cycle of imports, even of those that only serve annotations."""
 import ast
+import functools
 import graphlib
 import importlib.util
 import itertools
@@ -142,8 +144,11 @@ SCRIPT_PARTS = """
     common exchange back recovery ranks steps results running stepping supervision drill children front_ends .
 """
 # Earlier parts of autosave are handed objects of these modules, and may import them for annotations only.
-HANDED_DOWN = ("autosave/saving/running_cell/", "autosave/saving/timeline/savepoints/",
+HANDED_DOWN = ("autosave/saving/timeline/execution/", "autosave/saving/timeline/savepoints/",
+               "autosave/saving/timing/schedule/", "autosave/saving/timing/durability/",
+               "autosave/saving/stopping/pause/", "autosave/saving/gaps/service/",
                "autosave/continuing/continued_output/", "autosave/continuing/first_start/first_view/")
+NO_MODULE_CYCLES = "autosave.saving.", "autosave.checking."
 
 
 def in_order(package, parts, outside, below=""):
@@ -225,6 +230,7 @@ LIBRARIES = {
     r"Python\.h": r"python/.*|tools/impact/tracer/.*",
 }
 PYTHON_TOOL_ROOTS = list(Path("tools").glob("*/python/reitos"))
+PYTHON_ROOTS = Path("python/reitos"), *PYTHON_TOOL_ROOTS
 # These import a tool when the user first calls it.
 PYTHON_ENTRY_POINTS = {"__init__.py", "magics.py"}
 INCLUDE = re.compile(r'^\s*#\s*include\s+([<"])([^>"]+)[>"]')
@@ -321,7 +327,7 @@ def python_layer_of(parts):
     """The key in PYTHON_ALLOWED for the components of a path or a dotted name below `reitos`."""
     depth = 3 if parts[0] == "autosave" else 2
     for package in ("/".join(parts[:length]) for length in range(depth, 0, -1)):
-        if any((root / package).is_dir() for root in (Path("python/reitos"), *PYTHON_TOOL_ROOTS)):
+        if any((root / package).is_dir() for root in PYTHON_ROOTS):
             return package
     return "modules"
 
@@ -393,6 +399,44 @@ def check_import_cycles(imports):
         yield f"imports form a cycle: {' -> '.join(cycle)} ({', '.join(places)})"
 
 
+@functools.cache
+def module_of(*parts):
+    """Returns the dotted name of the module that holds a name below `reitos`, or "" if it has no Python file.
+
+    A package stands for its __init__.py, which is "PACKAGE.__init__".
+    """
+    for length in range(len(parts), 0, -1):
+        for name in parts[:length], [*parts[:length], "__init__"]:
+            if any(root.joinpath(*name).with_suffix(".py").is_file() for root in PYTHON_ROOTS):
+                return ".".join(name)
+    return ""
+
+
+def find_way_back(start, imports):
+    """Returns a shortest chain of imports that leads from a module to itself, or None."""
+    chains, seen = [[start]], set()
+    for chain in chains:  # it grows meanwhile, so this is a breadth-first search
+        for target in imports.get(chain[-1], ()):
+            if target == start:
+                return [*chain, start]
+            if target not in seen:
+                seen.add(target)
+                chains.append([*chain, target])
+    return None
+
+
+def check_module_cycles(imports):
+    """`imports` maps each module to {module that it imports: the place of one such import}."""
+    reported = set()
+    for module in sorted(imports):
+        if not module.startswith(NO_MODULE_CYCLES) or module in reported:
+            continue
+        if cycle := find_way_back(module, imports):
+            reported.update(cycle)
+            places = [imports[source][target] for source, target in itertools.pairwise(cycle)]
+            yield f"modules form a cycle: {' -> '.join(cycle)} ({', '.join(places)})"
+
+
 def check_keeper_use(tree):
     for node in ast.walk(tree):
         if not isinstance(node, ast.Attribute) or node.attr not in KEEPER_PARTS:
@@ -415,8 +459,8 @@ def is_from_init(parts):
     return len(parts) == 1 or not (path.is_dir() or path.with_suffix(".py").is_file())
 
 
-def check_python(path, imports):
-    """Yields the file's violations, and adds its imports to the graph `imports`."""
+def check_python(path, imports, module_imports):
+    """Yields the file's violations, and adds its imports to the graphs of units and of modules."""
     dotted = path.parts[path.parts.index("python") + 1:] if "python" in path.parts else ()
     if dotted[:1] != ("reitos",):
         return
@@ -434,7 +478,10 @@ def check_python(path, imports):
     if dotted[1] in PYTHON_HOSTS:
         yield from check_keeper_use(tree)
     unit = cycle_unit(dotted[1:])
+    module = ".".join(dotted[1:]).removesuffix(".py")
     for node, parts in python_imports(tree, dotted):
+        if (imported := module_of(*parts)) != module:
+            module_imports.setdefault(module, {}).setdefault(imported, f"{path}:{node.lineno}")
         is_plugin = isinstance(node, ast.Call) and (unit, cycle_unit(parts)) in PYTHON_PLUGINS
         if cycle_unit(parts) != unit and not is_plugin:
             imports.setdefault(unit, {}).setdefault(cycle_unit(parts), f"{path}:{node.lineno}")
@@ -457,12 +504,13 @@ def main():
     for message in (*check_table(ALLOWED), *check_table(PYTHON_ALLOWED), *check_groups(), *cycles):
         print(f"scripts/lint/layers.py: {message}")
         bad += 1
-    imports = {}
+    imports, module_imports = {}, {}
     for path in files():
-        for number, message in check_python(path, imports) if path.suffix == ".py" else check(path):
+        violations = check_python(path, imports, module_imports) if path.suffix == ".py" else check(path)
+        for number, message in violations:
             print(f"{path}:{number}: {message}")
             bad += 1
-    for message in check_import_cycles(imports):
+    for message in (*check_import_cycles(imports), *check_module_cycles(module_imports)):
         print(f"scripts/lint/layers.py: {message}")
         bad += 1
     return 1 if bad else 0

@@ -211,6 +211,35 @@ def test_cycle_cannot_pass_through_a_top_level_module(tree):
     assert status == 1 and "autosave -> helper" in output and "autosave/x.py:2" in output
 
 
+@pytest.mark.parametrize("package", ["saving", "checking"])
+@pytest.mark.parametrize("code", [
+    "if TYPE_CHECKING:\n    from .owner import Owner\n",
+    "def f():\n    from . import owner\n",
+    "def f():\n    import_module('.owner', __package__)\n",
+])
+def test_a_part_of_the_running_cell_cannot_import_its_owner(tree, package, code):
+    folder = f"python/reitos/autosave/{package}"
+    write(tree, f"{folder}/owner.py", f"from reitos.autosave.{package}.middle import Middle\n")
+    write(tree, f"{folder}/middle.py", "from . import part\n")
+    write(tree, f"{folder}/part.py", "")
+    assert gate(tree, "layers.py") == (0, "")
+    write(tree, f"{folder}/part.py", code)
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and output.count("modules form a cycle") == 1
+    assert f"autosave.{package}.part -> autosave.{package}.owner" in output and f"{folder}/part.py:2" in output
+
+
+def test_annotation_that_is_handed_down_cannot_close_a_cycle(tree):
+    schedule = "python/reitos/autosave/saving/timing/schedule.py"
+    write(tree, "python/reitos/autosave/frames/x.py",
+          "if TYPE_CHECKING:\n    from reitos.autosave.saving.timing.schedule import Schedule\n")
+    write(tree, schedule, "")
+    assert gate(tree, "layers.py") == (0, "")
+    write(tree, schedule, "from reitos.autosave.frames import x\n")
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and "schedule -> autosave.frames.x -> autosave.saving.timing.schedule" in output
+
+
 def test_host_cannot_reach_through_the_keeper(tree):
     write(tree, "python/reitos/script/x.py", "self._keeper.flush(1)\n")
     assert gate(tree, "layers.py") == (0, "")
