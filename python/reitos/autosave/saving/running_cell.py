@@ -635,14 +635,13 @@ class RunningCell:
 
     def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
         """Returns why the cell cannot continue from what was saved at a boundary, and records that."""
-        from reitos.autosave.checking.reach import caveats
-        from reitos.autosave.checking.reach.needs import Needs
+        from reitos.autosave.checking.reach.needs import Needs, obstacle_for
         needs = Needs(frames, self.namespace, found, levels)
-        caveat = caveats.find(needs, found)
+        caveat = needs.find_caveat()
         obstacle = self.rebuilding.review(needs, self._missing(), site_of(levels), frames)
         if self.rebuilding.wants_repeat:
             return obstacle  # it is not held against the site
-        obstacle = obstacle or caveats.as_obstacle(caveat, self.host)
+        obstacle = obstacle or obstacle_for(caveat, self.host)
         if obstacle is not None:
             self.obstacles.by_site[site_of(levels)] = obstacle
             self.obstacles.note_in_loop(obstacle, levels)

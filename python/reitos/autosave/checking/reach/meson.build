@@ -1,9 +1,7 @@
 module_files = files(
   '__init__.py',
-  'caveats.py',
   'episodes.py',
   'lasting_obstacle.py',
-  'library_callers.py',
   'needs.py',
   'obstacle_log.py',
   'obstacles.py',

@@ -10,6 +10,13 @@ read. It runs only if the savepoint lacks something, or has something inexact. W
 | Lost library state that another library's reached code calls on   | certain                        |
 | Lost library state of a package that is only reached              | Inexact                        |
 | An object that is restored inexactly                              | Inexact                        |
+
+A savepoint may also lack state that is outside all objects. The one known case is cuDNN's dropout state
+(state/pytorch/recurrent_dropout.py). It lasts for a whole training, so there is no exact savepoint to wait for.
+In a notebook it is an Inexact obstacle. Scripts and ranks start over after one of those, so they keep their
+savepoints, which record the reason as a *caveat*. So does a notebook that has accepted inexact results. A run
+with a caveat continues only with the user's consent, and never steps aside. The search errs towards a caveat:
+it cannot tell that a program seeds the GPU again before the next pass.
 """
 
 from __future__ import annotations
@@ -17,14 +24,17 @@ from __future__ import annotations
 import ast
 import functools
 import sys
+import types
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
-from reitos.autosave.checking.reach import episodes, library_callers, obstacles
+from reitos.autosave.checking.reach import episodes, obstacles
 from reitos.autosave.checking.reach.obstacles import LOOPS, Inexact
 from reitos.autosave.frames.call_stack import Level, is_library
 from reitos.autosave.frames.position import Position
 from reitos.state.common import continue_options
-from reitos.state.common.reflection import MRO
+from reitos.state.common.host import Host
+from reitos.state.common.reflection import MRO, is_a
 from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.common.user_code import is_own
 from reitos.state.frames.remainder import Remainder
@@ -32,10 +42,70 @@ from reitos.state.objects import attributes, parts, substitutes
 from reitos.state.objects.findings import Findings, Gap
 from reitos.state.objects.reachable import Reachable
 from reitos.state.process import caches, library_state
+from reitos.state.pytorch import recurrent_dropout
 from reitos.wording.messages import message
 
 VISITS_MAX = 1_000_000  # objects, the nearest first
 READS_ANY_ATTRIBUTE = {"__dict__", "vars"}
+CALL_DEPTH = 3  # as from log() through a helper to the variable
+
+Caller = tuple[types.CodeType, dict[str, Any]]  # with its global variables
+
+
+# ---- whether one library's code uses another's state, as a trainer uses a tracker's run ----
+# These functions compare names in compiled code, and run none of it.
+
+
+def _methods_of(classes: Iterable[type]) -> Iterator[Caller]:
+    """Yields the methods that may yet be called on instances of these classes."""
+    bases = {id(base): base for kind in classes for base in MRO(kind)}
+    for base in bases.values():
+        for name, value in list(vars(base).items()):
+            if type(value) is types.FunctionType and name != "__init__":
+                yield value.__code__, value.__globals__
+
+
+def _package(module: object) -> str:
+    return str(module).partition(".")[0]
+
+
+def _names_leading_to(path: str) -> set[str]:
+    """Returns the name of the state, and those of the functions that use it in its module or package."""
+    module, _, name = path.rpartition(".")
+    codes = caches.module_codes(module) + caches.module_codes(_package(path))
+    names = {name}
+    for _ in range(CALL_DEPTH):
+        names |= {code.co_name for code in codes if not names.isdisjoint(code.co_names)} - {"__init__"}
+    return names
+
+
+def _mentions(caller: Caller, package: str) -> bool:
+    code, scope = caller
+    for name in code.co_names:
+        value: Any = scope.get(name)
+        origin = name.lstrip("_")  # as in `self._tracker`, or in a local import
+        if is_a(value, types.ModuleType):
+            origin = vars(value).get("__name__")
+        elif type(value) is types.FunctionType:
+            origin = value.__module__
+        if _package(origin) == package:
+            return True
+    return False
+
+
+def _is_used(path: str, callers: Iterable[Caller]) -> bool:
+    """Returns whether a caller from another package uses the library state with this dotted name."""
+    package = _package(path)
+    names = _names_leading_to(path)
+    for code, scope in callers:
+        if _package(scope.get("__name__")) == package or names.isdisjoint(code.co_names):
+            continue
+        if _mentions((code, scope), package):
+            return True
+    return False
+
+
+# ---- what the cell needs ----
 
 
 def _attributes_in(statements: Iterable[ast.AST]) -> Iterator[str]:
@@ -153,7 +223,7 @@ class Needs:
     def _is_used_by_library(self, path: str) -> bool:
         """Returns whether a running function, or a method of a reached object, calls on this library state."""
         running = [(level.frame.f_code, level.frame.f_globals) for level in self._levels]
-        return library_callers.is_used(path, [*running, *library_callers.methods_of(self._reached.classes)])
+        return _is_used(path, [*running, *_methods_of(self._reached.classes)])
 
     def find_obstacle(self, missing: Mapping[str, str]) -> str | None:
         """Called once the state is encoded. `missing`: the variables that it lacks, and why."""
@@ -199,3 +269,28 @@ class Needs:
         if not inexact or continue_options.INEXACT in continue_options.chosen():
             return None
         return Inexact(min(inexact, key=lambda each: each[0])[1])
+
+    def find_caveat(self) -> str | None:
+        """Returns why a continued run may give other results, or None. Call it once the state is encoded."""
+        if not recurrent_dropout.is_cudnn_in_use():
+            return None
+        has_layers = any(map(recurrent_dropout.is_layer, self._found.classes))
+        if not has_layers and not recurrent_dropout.may_be_seeded():
+            return None
+        reached = self._reached
+        names = reached.attributes | reached.variables
+        may_train_again = ("train" in reached.attributes
+                           or any(map(recurrent_dropout.is_optimizer, reached.classes)))
+        for layer in reached.instances(recurrent_dropout.is_layer):
+            if recurrent_dropout.check_layer(layer) and (layer.training or may_train_again):
+                return message("cudnn-dropout-unsaved", name=reached.labels[id(layer)])
+        if recurrent_dropout.may_be_seeded() and names & recurrent_dropout.LAYER_NAMES:
+            return message("cudnn-dropout-inherited")
+        return None
+
+
+def obstacle_for(caveat: str | None, host: Host) -> Inexact | None:
+    """Returns the obstacle that the caveat is for this host, if it is one."""
+    if caveat is None or host.is_script or continue_options.INEXACT in continue_options.chosen():
+        return None
+    return Inexact(caveat)

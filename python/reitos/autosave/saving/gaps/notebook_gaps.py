@@ -203,8 +203,8 @@ class NotebookRebuilding(Rebuilding):
         return obstacle
 
     def _find_caveat(self, needs: Needs) -> Inexact | None:
-        from reitos.autosave.checking.reach import caveats
-        return caveats.as_obstacle(caveats.find(needs, needs.found), self._host)
+        from reitos.autosave.checking.reach.needs import obstacle_for
+        return obstacle_for(needs.find_caveat(), self._host)
 
     def _may_help(self, obstacle: str, needs: Needs, missing: Mapping[str, str]) -> bool:
         """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""

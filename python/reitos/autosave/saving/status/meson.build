@@ -8,7 +8,6 @@ module_files = files(
   'record_file.py',
   'stall_report.py',
   'stalls.py',
-  'work_meter.py',
 )
 foreach f : module_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

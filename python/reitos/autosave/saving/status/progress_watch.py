@@ -1,6 +1,6 @@
 """Notices when a run last made progress, and how long a gap would be a stall.
 
-A hung collective keeps the processor busy, so the program's own movement counts, with what work_meter.py
+A hung collective keeps the processor busy, so the program's own movement counts, with what WorkMeter
 sees. Once a second, the timer's thread takes a *signature* of the main thread, and any change is progress:
 
 - In a loop, it holds the variables that the running loops assign, the counters, and the places and variables of

@@ -279,7 +279,7 @@ class Execution:
         self.has_progressed = False  # this run has taken a savepoint that it can continue from
         self.obstacle: str | None = None  # why there is no later one
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
-        self.caveat: str | None = None  # why its latest resumable savepoint is inexact; see caveats.py
+        self.caveat: str | None = None  # why its latest resumable savepoint is inexact; see needs.py
         self.gaps: Gaps | None = None  # why that savepoint can only be rebuilt
         self.verdict: Verdict | None = None  # see protection.py
         self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints

@@ -93,7 +93,7 @@ class Autosave:
     point: Point | None = None  # in the timeline, if it is the last of its series
     undo_log: str = ""  # the name of its log; older savepoints lack it
     recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
-    caveat: str | None = None  # why it is inexact although it is resumable; see caveats.py
+    caveat: str | None = None  # why it is inexact although it is resumable; see needs.py
     first_unsaved: int | None = None  # the first earlier cell that `parent` may lack
     verification: Verification | None = None  # of the attempt that has taken it
     gaps: Gaps | None = None  # why it can only be rebuilt
