@@ -5,7 +5,6 @@ The lines only inform. What an edit does to the run is decided by the plan's cha
 
 from __future__ import annotations
 
-import difflib
 import re
 
 from reitos.autosave.planning.changes import ChangePlan
@@ -32,6 +31,8 @@ def masked(line: str) -> str:
 
 def add(plan: ChangePlan, name: str, old: str, new: str) -> None:
     """Gives the plan the removed and the added lines of the text `name`, with the signs of a diff."""
+    import difflib  # a script starts without it
+
     diff = list(difflib.unified_diff(old.splitlines(), new.splitlines(), n=0))[2:]  # without the file names
     changed = [line for line in diff if line[0] != "@" and line[1:].strip()]
     lines = []
