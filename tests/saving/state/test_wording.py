@@ -5,14 +5,15 @@ import string
 import sys
 
 import pytest
+
 from cli import BUILD
 
 sys.path.insert(0, str(BUILD / "python"))
 
 import reitos.script  # noqa: F401 - the engine then loads without IPython, which this interpreter lacks
 from reitos.autosave import NotResumable
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.records.verdict import Verdict
-from reitos.autosave.saving.timeline import savepoints
 from reitos.state.common import stored_names
 from reitos.state.common.notices import Notice
 from reitos.state.process import secret_values
@@ -74,14 +75,15 @@ def test_metadata_has_the_code_and_fields_of_each_line():
     {"obstacle_message": {"text": "the cell was busy", "code": "inside-finally", "fields": {"other": 1}}},
 ])
 def test_obstacle_of_another_release_is_shown_as_stored(stored):
-    obstacle = savepoints.read_obstacle({"obstacle": "the cell was busy", **stored})
+    record = {"where": "", "obstacle": "the cell was busy", **stored}
+    obstacle = Details.from_record({"autosave": record}).obstacle
     assert "the cell was busy" in render(message("no-savepoint", why=obstacle), "script")
 
 
 @pytest.mark.parametrize(("where", "code"), [
     ("before line 3", "place-before-line"), ("at epoch 2", "place-at"), ("in the loop on line 1", None)])
 def test_place_of_an_earlier_release_gets_its_code(where, code):
-    place = savepoints.read_place({"where": where})
+    place = Details.from_record({"autosave": {"where": where, "obstacle": None}}).where
     assert (place, losses.code_of(place)) == (where, code)
 
 

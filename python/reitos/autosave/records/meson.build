@@ -4,6 +4,7 @@ module_files = files(
   'fork_point.py',
   'history.py',
   'markers.py',
+  'savepoint.py',
   'verdict.py',
   'verification.py',
   'ways.py',

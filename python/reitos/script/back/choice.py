@@ -22,6 +22,7 @@ from dataclasses import replace
 from typing import Any
 
 from reitos.autosave.files.inputs.arguments import masked
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.saving.timeline.execution import key_of, savepoint_names
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel.keeper import Keeper
@@ -83,17 +84,23 @@ class SavepointChoice:
                 return {}
             raise
 
-    def read_details(self, version: int) -> dict[str, Any]:
-        """Returns the field `autosave` of a version. It is empty unless that is a stored savepoint."""
+    def read_details(self, version: int) -> Details | None:
+        """Returns None unless the version is a stored savepoint."""
         try:
-            return dict(self._keeper.ask("show", version=version)[0].get("autosave", {}))
+            return Details.from_record(self._keeper.ask("show", version=version)[0])
         except Refusal as error:
             if error.is_absence:
-                return {}
+                return None
             raise
 
+    def read_round(self, version: int) -> dict[str, Any] | None:
+        """Returns Details.ranks, or None if the version is no stored savepoint."""
+        details = self.read_details(version)
+        return details.ranks if details else None
+
     def _read_record(self, version: int) -> dict[str, Any]:
-        return run_file.of_savepoint(self.read_details(version))
+        details = self.read_details(version)
+        return run_file.of_savepoint(details.run) if details else {}
 
     def _find_last(self) -> int:
         """Returns the savepoint with the progress that a repeated command must keep, or 0."""
@@ -139,7 +146,7 @@ class SavepointChoice:
         if found.obstacle:
             raise self.refuse(found.obstacle)
         file = self._file
-        record = self._read_record(version)
+        record = run_file.of_savepoint(found.run)
         key = record.get("reitos_run") or key_of(found.name)
         if file.earlier and file.key == key:
             record = file.record
@@ -157,7 +164,7 @@ class SavepointChoice:
         """Returns the result of take() for a process that is no rank. Raises Refused."""
         file = self._file
         has_children = runs.of_script and file.earlier and runs.of_script.has_launches(file.key)
-        if has_children or "ranks" in self.read_details(version):
+        if has_children or self.read_round(version):
             raise self.refuse(message("ranks-started-by-program"))
         return self.take(version)
 

@@ -68,7 +68,6 @@ class ForkChoice:
         """Returns the savepoint and its copy of the original's run file. Raises Refused."""
         ask = functools.partial(self._keeper.ask, lineage=source.lineage)
         try:
-            details = ask("show", version=source.version)[0]["autosave"]
             found = Autosave.read(ask, source.version)
         except Refusal as error:
             if not error.is_absence:
@@ -77,10 +76,10 @@ class ForkChoice:
             if self._file.earlier:
                 why = message("fork-lost-savepoint", version=source.version, start_over=self._file.start_over)
             raise self.refuse(why) from error
-        record = run_file.of_savepoint(details)
+        record = run_file.of_savepoint(found.run)
         if not record:
             raise self.refuse(message("fork-of-old-savepoint"))
-        if "ranks" in details or "has_launched" in record:
+        if found.ranks or "has_launched" in record:
             raise self.refuse(message("fork-of-parent"))
         return found, record
 

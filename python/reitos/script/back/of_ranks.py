@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Any
 
 from reitos.autosave.files.checks.evidence import Gather
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.saving.timeline.savepoints import ANCESTORS_MAX, Autosave
 from reitos.script import Refused
 from reitos.script.back.choice import SavepointChoice
@@ -32,8 +33,8 @@ def _take_part(choice: SavepointChoice, job: Job, version: int, label: dict[str,
             raise choice.refuse(message("savepoint-of-other-ranks", saved=1, size=job.size))
         return found
     for entry in choice.read_log(ANCESTORS_MAX).get("versions", ()):
-        own = entry.get("autosave", {}).get("ranks")
-        if own and label and own["generation"] == label["generation"]:
+        own = Details.from_record(entry)
+        if own and own.ranks and label and own.ranks["generation"] == label["generation"]:
             return choice.take(entry["version"])
     raise choice.refuse(message("round-not-kept", rank=job.rank))
 
@@ -45,7 +46,7 @@ def agree(choice: SavepointChoice, job: Job, gather: Gather) -> Autosave | None:
     """
     announced = []
     if job.rank == 0 and (version := choice.resolve(is_restarted=job.restarts > 0)):
-        announced.append(json.dumps([version, choice.read_details(version).get("ranks")]))
+        announced.append(json.dumps([version, choice.read_round(version)]))
     announced = gather("chosen round", announced)
     if not announced:
         return None

@@ -46,9 +46,9 @@ def _without_secrets(record: dict[str, Any]) -> dict[str, Any]:
     return {**record, **held, "arguments": known_keys.hide_arguments(record["arguments"])}
 
 
-def of_savepoint(details: dict[str, Any]) -> dict[str, Any]:
-    """Returns the copy of the run file in the field `autosave` of a version. It is empty if there is none."""
-    return parse(details.get("run", {}).get("file", "").encode()) or {}
+def of_savepoint(run: dict[str, Any]) -> dict[str, Any]:
+    """Returns the copy of the run file in a savepoint's Details.run. It is empty if there is none."""
+    return parse(run.get("file", "").encode()) or {}
 
 
 def is_running(path: str) -> bool:

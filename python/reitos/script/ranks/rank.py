@@ -218,7 +218,7 @@ class RankProcess:
             raise
         stock = {}
         for name in names.keys() & savepoint_names(key)[:2]:
-            label = ask("show", version=names[name])[0]["autosave"].get("ranks")
+            label = Autosave.read(ask, names[name]).ranks
             if label is None and self._job.folder:  # rank 0 took it before it started the others
                 continue
             if label is None:
@@ -277,7 +277,8 @@ class RankProcess:
         found = of_ranks.agree(choice, self._job, self._undo.gather)
         if found is None:
             return None
-        label = choice.read_details(found.version)["ranks"]
+        label = found.ranks
+        assert label is not None
         generations = [generation for each in holdings for generation in each.sizes]
         self._last_number = max(map(agreement.number_of, [label["generation"], *generations]))
         if self._warning:

@@ -14,6 +14,7 @@ from dataclasses import astuple
 from typing import Any
 
 from reitos.autosave.files.inputs.arguments import masked
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.saving.timeline.execution import Ask
 from reitos.carry.origin import Origin
 from reitos.carry.service import Carrier
@@ -50,9 +51,10 @@ def _unfinished(ask: Ask, file: RunFile,
             return
         raise
     for version in sorted(names.values(), reverse=True):
-        run = ask("show", version=version, lineage=lineage)[0].get("autosave", {}).get("run")
-        if run and run.get("owner") == _owner(file) and (record := run_file.parse(run["file"].encode())):
-            yield record, run
+        details = Details.from_record(ask("show", version=version, lineage=lineage)[0])
+        if details and details.run.get("owner") == _owner(file):
+            if record := run_file.of_savepoint(details.run):
+                yield record, details.run
 
 
 def has_unfinished(ask: Ask, file: RunFile, script: Script) -> bool:

@@ -334,7 +334,7 @@ class Run:
         if not runs.of_script or not runs.of_script.has_script_ranks(self._file.key):
             return False
         found = savepoints.current_names(self._keeper.ask) if savepoint_names(self._keeper) else {}
-        return any("ranks" in self._keeper.ask("show", version=version)[0]["autosave"]
+        return any(Autosave.read(self._keeper.ask, version).ranks
                    for name, version in found.items() if key_of(name) == self._file.key)
 
     def _find_with_own_ranks(self) -> Autosave | None:

@@ -18,6 +18,7 @@ from reitos.autosave.frames import progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import markers
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.records.verdict import FAILED, Verdict, advise
 from reitos.state.common import native_files
 from reitos.state.common.event import Event
@@ -29,7 +30,7 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import Save
 from reitos.state.objects import compressed_logs, open_files
 from reitos.state.saving.cell_tracker import CellTracker
-from reitos.wording.messages import message, to_record
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.records.verification import Verification
@@ -259,8 +260,8 @@ class Execution:
         self.key = key_of(name) or os.urandom(8).hex()
         self.last_name = name  # of the last savepoint that it can continue from; or empty
         self.in_gpu_job = self.is_last_job = False
-        self.describe_generation: Callable[[str], object] | None = None  # in a job's rank, given the undo log
-        self.describe_run: Callable[[], object] | None = None  # of a script
+        self.describe_generation: Callable[[str], dict[str, Any]] | None = None  # of a rank, given the undo log
+        self.describe_run: Callable[[], dict[str, Any]] = dict  # of a script
         self.describe_attempts: Callable[[], object] = lambda: None  # likewise; see status/attempts.py
         self.loaded_attempts: dict[str, Any] | None = None  # those that its savepoint had
         self.loaded_work: float | None = None  # the reading of `work` there, once it is loaded
@@ -401,18 +402,29 @@ class Execution:
                    "attempt": f"{self._created_ns:x}"}
         if self.counters is not None:
             details["loss"] = self._loss
-        if self._cells.first_undurable != self.count:
-            details["first_unsaved"] = self._cells.first_undurable
         return {field: value for field, value in details.items() if value}
 
-    def describe_log(self) -> dict[str, Any]:
-        """Returns the fields that name the undo log, for the record of the savepoint that is being taken."""
-        if self._written is None:
-            return {}
-        details: dict[str, Any] = {"undo_log": self._written["log"]}
-        if self.describe_generation is not None:
-            details["ranks"] = self.describe_generation(self._written["log"])
-        return details
+    def find_first_unsaved(self) -> int | None:
+        """Returns the first earlier cell that no version is known to have."""
+        first = self._cells.first_undurable
+        return None if first == self.count else first
+
+    def describe_savepoint(self, where: str, obstacle: str | None, first_unsaved: int | None) -> Details:
+        """For the record of the savepoint that has just been encoded."""
+        log = self._written["log"] if self._written else ""
+        return Details(
+            where=where,
+            obstacle=obstacle,
+            inexact=obstacle if isinstance(obstacle, Inexact) else None,
+            caveat=self.caveat if obstacle is None else None,
+            gaps=self.gaps if obstacle is None else None,
+            recorded_verdict=self.loaded,
+            verification=self.verification,
+            in_gpu_job=self.in_gpu_job,
+            first_unsaved=first_unsaved,
+            undo_log=log,
+            ranks=self.describe_generation(log) if log and self.describe_generation else None,
+            run=self.describe_run())
 
     def capture_files(self) -> dict[str, Any]:
         """Returns a Written, with further entries for reitos.autosave.files.checks."""
@@ -539,6 +551,7 @@ class AutosaveRecord(Savepoint):
         self.decide_deferral: Callable[[bool], bool] = lambda is_exact: False  # see durability.py
         self._taken_at = time.time()
         self._progress = execution.describe_progress(self._taken_at)
+        self._first_unsaved = execution.find_first_unsaved()
 
     @staticmethod
     def on_outcome(save: Save, is_stored: bool) -> None:
@@ -557,28 +570,9 @@ class AutosaveRecord(Savepoint):
         self.autosave_names = self._execution.on_encoded(self._where, obstacle, is_successor)
         self._place = self._execution.where, self._execution.time
         self.timeline_name = str(self._execution.point or "")
-        details: dict[str, Any] = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle,
-                                   **self._progress}
         if self.resumable:
             self._execution.last_taken = self._taken_at, self._progress
             self._execution.saved_work = self._execution.work.seconds
-        details["where_message"] = to_record(self._where)
-        if obstacle is not None:
-            details["obstacle_message"] = to_record(obstacle)
-        details.update(self._execution.describe_log())
-        self.undo_log = details.get("undo_log", "")
-        if self._execution.describe_run:
-            details["run"] = self._execution.describe_run()
-        if isinstance(obstacle, Inexact):
-            details["inexact"] = True
-        if self.resumable and self._execution.caveat:
-            details["caveat"] = to_record(self._execution.caveat)
-        if self.resumable and self._execution.gaps:
-            details["gaps"] = self._execution.gaps.to_record()
-        if verdict := self._execution.loaded:
-            details["protection"] = verdict.to_record()
-        if verification := self._execution.verification:
-            details["verification"] = verification.to_record()
-        if self._execution.in_gpu_job:
-            details["gpu_job"] = True
-        return {**super().record(notes), "autosave": details}
+        details = self._execution.describe_savepoint(self._where, obstacle, self._first_unsaved)
+        self.undo_log = details.undo_log
+        return {**super().record(notes), "autosave": details.to_record(self._progress)}

@@ -14,8 +14,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import markers, verdict, ways
 from reitos.autosave.records.command import INEXACT, is_command
-from reitos.autosave.records.verification import Verification
-from reitos.autosave.records.ways import Gaps
+from reitos.autosave.records.savepoint import Details
 from reitos.autosave.saving.timeline.execution import (
     Ask,
     Execution,
@@ -32,7 +31,7 @@ from reitos.state.daemon.link import Link, Refusal
 from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.saver import Saver
-from reitos.wording.messages import coded, from_record, message
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.records.fork_point import ForkPoint
@@ -50,59 +49,31 @@ def describe_failure(why: str) -> str:
     return message("saves-were-failing", why=why)
 
 
-def read_place(details: dict[str, Any]) -> str:
-    """Returns where a savepoint was taken. `details` is the field `autosave` of its version."""
-    if "where_message" in details:
-        return from_record(details["where_message"])
-    # Earlier releases stored only these words. Do not update them when a message changes.
-    where: str = details["where"]
-    if where.startswith("before line "):
-        return coded("place-before-line", where, line=where.removeprefix("before line "))
-    if where.startswith("at "):
-        return coded("place-at", where, position=where.removeprefix("at "))
-    return where
-
-
-def read_obstacle(details: dict[str, Any]) -> str | None:
-    """Returns why a savepoint cannot be continued, if so. That of an earlier release has no code."""
-    if "obstacle_message" in details:
-        return from_record(details["obstacle_message"])
-    obstacle: str | None = details["obstacle"]
-    return obstacle
-
-
 @dataclass
-class Autosave:
+class Autosave(Details):
+    """A stored savepoint, with its place in the history and what the user has chosen to do with it."""
+
     version: int
     parent: int | None  # the state before the cell
     source: str
     count: int
-    where: str
-    obstacle: str | None  # why the cell cannot continue from it
     time: str
     name: str = ""  # see savepoint_names(); only the key of an earlier one; empty once nothing keeps it
     previous: int | None = None  # the version of the execution's savepoint before it
     cell_id: str = ""  # in the notebook, if the client sent it
-    in_gpu_job: bool = False  # it was taken in one
     needs_number: bool = False  # other work has followed it, which a bare `%reitos continue` must not replace
     is_opened: bool = False  # `%reitos open` has loaded it
-    inexact: str | None = None  # the obstacle, if `--inexact` accepts it
     accepts_inexact: bool = False  # the user has given that option
     later: Autosave | None = None  # an inexact savepoint of the same execution
     is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
     point: Point | None = None  # in the timeline, if it is the last of its series
-    undo_log: str = ""  # the name of its log; older savepoints lack it
-    recorded_verdict: verdict.Verdict | None = None  # of its run, when it was taken
-    caveat: str | None = None  # why it is inexact although it is resumable; see needs.py
-    first_unsaved: int | None = None  # the first earlier cell that `parent` may lack
-    verification: Verification | None = None  # of the attempt that has taken it
-    gaps: Gaps | None = None  # why it can only be rebuilt
     fork: ForkPoint | None = None  # it is another run's, and `version` is in that run's history
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
         shown = ask("show", version=version)[0]
-        if "autosave" not in shown:
+        details = Details.from_record(shown)
+        if details is None:
             raise Refusal(message("not-a-savepoint", version=version))
         started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00"))
         saved = (started + datetime.timedelta(seconds=shown["seconds"])).astimezone()
@@ -116,19 +87,10 @@ class Autosave:
         if point and point.later_among(map(Point.parse, timeline)):
             point = None
         earlier = [names[other] for other in savepoint_names(key)[:2] if names.get(other, version) < version]
-        caveat = shown["autosave"].get("caveat")
-        return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
-                   read_place(shown["autosave"]), read_obstacle(shown["autosave"]),
-                   saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name or key,
-                   max(earlier, default=None), shown.get("cell_id", ""),
-                   shown["autosave"].get("gpu_job", False),
-                   inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
-                   is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""),
-                   caveat=from_record(caveat) if caveat else None,
-                   gaps=Gaps.from_record(shown["autosave"].get("gaps")),
-                   first_unsaved=shown["autosave"].get("first_unsaved"),
-                   verification=Verification.from_record(shown["autosave"].get("verification")),
-                   recorded_verdict=verdict.Verdict.from_record(shown["autosave"].get("protection")))
+        return cls(**vars(details), version=version, parent=shown["parent"], source=shown["cell"]["source"],
+                   count=shown["execution_count"], cell_id=shown.get("cell_id", ""),
+                   time=saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"),
+                   name=name or key, previous=max(earlier, default=None), is_earlier=not name, point=point)
 
     def find_verdict(self) -> verdict.Verdict | None:
         """Returns the latest verdict on its run. Another machine knows only the one in the savepoint."""
