@@ -135,7 +135,7 @@ AUTOSAVE_BASE_PARTS = """
     planning clocks files files/checks files/inputs
 """
 AUTOSAVE_PARTS = """
-    files/views files/imports records frames walk sandbox checking/reach checking/rehearsal checking/witness
+    files/views files/imports frames records walk sandbox checking/reach checking/rehearsal checking/witness
     checking saving/timeline saving/timing saving/stopping saving/workers saving/gaps saving saving/status
     continuing/comparing continuing/corrections continuing/merge continuing/settings continuing/first_start
     continuing/setup continuing/forking continuing/legacy continuing continuing/rebuild .

@@ -22,13 +22,15 @@ from reitos.autosave.continuing.corrections.corrections import Corrections
 from reitos.autosave.continuing.merge.later_changes import LaterChanges
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.inputs.changed import ChangedInputs
+from reitos.autosave.files.stored import Written
 from reitos.autosave.frames.constants import Constants
-from reitos.autosave.frames.position import Resumption, repeats_command, waits_for_command
+from reitos.autosave.frames.position import Position, Resumption, repeats_command, waits_for_command
 from reitos.autosave.planning import report
 from reitos.autosave.planning.changes import ChangePlan
 from reitos.autosave.records import markers
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.fork_point import ForkPoint
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.saving.running_cell import VARIABLE, RunningCell
 from reitos.autosave.saving.timeline.execution import GoingBack, key_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
@@ -53,22 +55,22 @@ def _lineage_of(autosave: Autosave) -> str | None:
 
 
 def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
-                      opens: bool = False) -> tuple[Any, list[str]]:
+                      opens: bool = False) -> tuple[SavedCell | None, list[str]]:
     """Returns the saved description of the running cell, if any, and what the user should know."""
     namespace = checkout.host.namespace
     checkout.changes.load_all()
     present, continues = dict(namespace), not autosave.obstacle and not opens
     with continue_options.preserved():
         missing, _, notes = checkout.replace(autosave.version, head, _lineage_of(autosave), continues or opens)
-    running = namespace.pop(VARIABLE, None)
+    running = SavedCell.from_record(namespace.pop(VARIABLE)) if VARIABLE in namespace else None
     if running is None and continues:
         raise NotResumable(message("loops-not-restored", why=missing.get(VARIABLE)))
     reopened = ()
     if running and continues:
-        reopened = running.get("files", ())  # see legacy/
+        reopened = running.legacy["files"] if running.legacy else ()
         notes = [note for note in notes if not isinstance(note, losses.Aside)]
-        if "frames" in running:
-            needs = Needs(running["frames"], namespace, findings.Findings(), [])
+        if running.frames:
+            needs = Needs(running.frames, namespace, findings.Findings(), [])
             if name := needs.find_missing({name: missing[name] for name in missing if name != VARIABLE}):
                 raise NotResumable(message("needed-variable-not-restored", name=name, why=missing[name]))
     lacking = [name for name in missing if name != VARIABLE and name not in reopened]
@@ -89,24 +91,26 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
 
 
 def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int,
-                     plan: ChangePlan) -> tuple[Any, list[str]]:
+                     plan: ChangePlan) -> tuple[SavedCell, list[str]]:
     """Some differences show only once an object is rebuilt. Between statements, they only cause a notice."""
     with findings.collecting() as found:
         running, notes = restore_variables(checkout, autosave, head)
+        assert running is not None  # the cell continues
         inexact = autosave.inexact
-        if not inexact and "frames" in running and code_of(autosave.where) != "place-before-line":
-            inexact = Needs(running["frames"], checkout.host.namespace, found, []).find_inexact()
+        if not inexact and running.frames and code_of(autosave.where) != "place-before-line":
+            inexact = Needs(running.frames, checkout.host.namespace, found, []).find_inexact()
     file_guard.check_exactness(plan, inexact or autosave.caveat)
     return running, notes
 
 
-def _restore_stopped(checkout: Checkout, autosave: Autosave, head: int | None) -> tuple[Any, list[str]]:
-    """As restore_variables(), for a cell that will not run."""
+def _restore_stopped(checkout: Checkout, autosave: Autosave,
+                     head: int | None) -> tuple[Position | None, list[str]]:
+    """As restore_variables(), for a cell that will not run. Returns only its frames, if it has any."""
     modes = torch_options.capture_scoped()
     running, notes = restore_variables(checkout, autosave, head, opens=True)
     if "torch" in sys.modules and (failure := torch_options.restore(sys.modules["torch"], modes)):
         notes.append(failure)  # nothing will exit the cell's `with` blocks
-    return running, notes
+    return running.frames if running else None, notes
 
 
 def _marker(verb: str, autosave: Autosave, command: Command) -> markers.Marker:
@@ -124,9 +128,9 @@ def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -
     """
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command), is_snapshot=True)
     with merging(checkout, later):
-        running, notes = _restore_stopped(checkout, autosave, None)
-        has_locals = bool((running or {}).get("frames", {}).get("functions"))
-        del running  # its tensors must not take the GPU memory of the notebook's
+        frames, notes = _restore_stopped(checkout, autosave, None)
+        has_locals = bool(frames and frames["functions"])
+        del frames  # its tensors must not take the GPU memory of the notebook's
         later.merge(None)
     checkout.host.namespace.update(later.redefined)
     if later.has_steps:
@@ -139,8 +143,8 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
     """`%reitos open`. The running cell's save records the result. Raises NotResumable."""
     later = LaterChanges(checkout, _marker(markers.OPEN, autosave, command))
     with merging(checkout, later):
-        running, notes = _restore_stopped(checkout, autosave, later.head)
-        later.merge((running or {}).get("frames"))
+        frames, notes = _restore_stopped(checkout, autosave, later.head)
+        later.merge(frames)
     checkout.host.namespace.update(later.redefined)
     lines: list[str] = [message("savepoint-opened", count=autosave.count, savepoint=autosave.describe())]
     if autosave.obstacle and not autosave.inexact:
@@ -230,7 +234,7 @@ class _Attempt:
         self._plan = ChangePlan(autosave.version, autosave.where, is_fork=autosave.fork is not None)
 
         # Set by make_plan().
-        self._running: dict[str, Any] = {}  # the savepoint's description of its cell
+        self._running: SavedCell
         self._notes: list[str] = []
         self._has_waited = False  # the savepoint was taken while a command ran
         self._downtime: Downtime
@@ -247,13 +251,13 @@ class _Attempt:
             return
         file_guard.check_newer_work(self._plan, cell.execution, self._autosave)
         self._load()
-        written = self._running.get("written")
+        written = self._running.written
         if written and not self._command.dry_run:
             self._recover_files(written)
         file_guard.check_outputs(self._plan, cell, written, self._has_waited)
-        inputs = cell.inputs.draft(self._running, self._plan, cell.execution.gather)
-        if "frames" not in self._running:
-            self._resume_legacy(present)
+        inputs = cell.inputs.draft(self._running.inputs, written, self._plan, cell.execution.gather)
+        if self._running.legacy:
+            self._resume_legacy(self._running.legacy, present)
             return
         if self._checkout.host.is_script:
             self._compare_script(inputs, present)
@@ -269,7 +273,8 @@ class _Attempt:
         fork = self._fork = Fork(self._checkout, cell, point, self._autosave.version)
         with fork.loading():
             self._load()
-        inputs = cell.inputs.draft(fork.with_later_outputs(self._running), self._plan, cell.execution.gather)
+        inputs = cell.inputs.draft(self._running.inputs, fork.with_later_outputs(), self._plan,
+                                   cell.execution.gather)
         self._resume_frames(present)
         set_up = ForkSetUp(self._checkout, self._corrections, inputs, self._plan, fork.describe_written(),
                            cell.files)
@@ -277,9 +282,9 @@ class _Attempt:
         self._corrections.draft(self._plan)
         fork.draft(self._plan, set_up.outcomes, inputs.arguments)
 
-    def _recover_files(self, written: dict[str, Any]) -> None:
+    def _recover_files(self, written: Written) -> None:
         """Repairs what a set-up has left behind if it was killed outside the sandbox."""
-        if self._cell.files.has_scratch_files(written["log"]):
+        if self._cell.files.has_scratch_files(written.log):
             from reitos.autosave.continuing.first_start.outputs import FirstStart
             first = FirstStart(self._cell.files, written)
             first.recover()
@@ -294,23 +299,23 @@ class _Attempt:
     def _load(self) -> None:
         autosave = self._autosave
         running, self._notes = _restore_exactly(self._checkout, autosave, self.later.head, self._plan)
-        if running.get("where", autosave.where) != autosave.where:
-            raise NotResumable(message("position-differs", where=running["where"]))
+        if running.where and running.where != autosave.where:
+            raise NotResumable(message("position-differs", where=running.where))
         self._running = running
-        self._downtime = Downtime(self._checkout.host, self._cell.source, autosave.count, running.get("clocks"))
-        if "frames" not in running:
+        self._downtime = Downtime(self._checkout.host, self._cell.source, autosave.count, running.clocks)
+        if running.frames is None:
             return
-        self._has_waited = waits_for_command(running["frames"])
-        self._plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(self._cell)
+        self._has_waited = waits_for_command(running.frames)
+        self._plan.has_programs = repeats_command(running.frames) or file_guard.has_started_ranks(self._cell)
         if self.later.has_steps:
-            self._downtime.before_later_changes(running["frames"])
+            self._downtime.before_later_changes(running.frames)
 
     def _compare_script(self, inputs: ChangedInputs, present: _Present) -> None:
-        self.later.merge(self._running["frames"])
+        self.later.merge(self._running.position)
         self._resume_frames(present)
         if inputs or self._corrections.needs_setup:
             from reitos.autosave.continuing.setup.rerun import SetUp
-            written = self._running.get("written")
+            written = self._running.written
             set_up = SetUp(self._checkout, self._corrections, inputs, self._plan, written, self._cell.files)
             set_up.draft_script()
 
@@ -324,16 +329,16 @@ class _Attempt:
 
     def _resume_frames(self, present: _Present) -> None:
         self._place_tensors(present)
-        self._cell.resumption = self._corrections.resume(self._running["frames"], self.later.redefined)
+        self._cell.resumption = self._corrections.resume(self._running.position, self.later.redefined)
 
-    def _resume_legacy(self, present: _Present) -> None:
+    def _resume_legacy(self, record: dict[str, Any], present: _Present) -> None:
         from reitos.autosave.continuing.legacy.positions import LegacyResumption
         cell = self._cell
         self.later.merge(None)
         self._place_tensors(present)
         self._corrections.require_unedited()
         cell.namespace.update(self.later.redefined)
-        cell.resumption = LegacyResumption(self._running, self._autosave.where, self._constants, cell.namespace)
+        cell.resumption = LegacyResumption(record, self._autosave.where, self._constants, cell.namespace)
 
     def _place_tensors(self, present: _Present) -> None:
         """Gives the GPU memory of the present variables to those saved tensors that have not fitted yet."""
@@ -357,8 +362,8 @@ class _Attempt:
         with contextlib.ExitStack() as forking:
             if self._fork:
                 forking.enter_context(self._fork.creating(self._running, self._corrections.position))
-            self._notes += self._cell.execution.rewind_files(self._running.get("written"), self._has_waited)
-        self._notes += self._cell.inputs.commit(self._running, self._checkout.saver.ask, self._autosave.parent)
+            self._notes += self._cell.execution.rewind_files(self._running.written, self._has_waited)
+        self._notes += self._cell.inputs.commit(self._checkout.saver.ask, self._autosave.parent)
 
     def begin(self, output: ContinuedOutput) -> dict[str, float] | None:
         """Starts the cell's clocks and output, once nothing can be refused. Returns what load() does."""
@@ -372,18 +377,17 @@ class _Attempt:
             self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
         if self._downtime.has_moved:
             saver.state.note_code(None)  # the cell's code does not show these changes
-        cell.rehearsals.inherited = running.get("checked_classes", [])
-        saver.coalescer.note_continued(running.get("includes", []))
+        cell.rehearsals.inherited = running.checked_classes
+        saver.coalescer.note_continued(running.includes)
         self._notes += report.describe_applied(self._plan)  # last, so it hides no warning
-        output.begin(self._autosave, running.get("transcript"), self._notes)
-        work: dict[str, float] | None = running.get("work")
-        cell.execution.resume_clocks(work, running.get("written"))
+        output.begin(self._autosave, running.transcript, self._notes)
+        cell.execution.resume_clocks(running.work, running.written)
         edits = [change for change in self._plan.changes if not change.is_unavoidable]
         cell.has_edits = bool(edits or cell.applied_changes)
         has_changes = cell.has_edits or bool(cell.execution.inexact)
         if not self._fork:  # it repeats no step of its own
-            cell.witness.verify(self._verifier, output, running.get("witnessed", False), has_changes)
-        return work
+            cell.witness.verify(self._verifier, output, running.witnessed, has_changes)
+        return running.work
 
 
 @restored_threads.deferred()

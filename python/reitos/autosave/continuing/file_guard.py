@@ -15,10 +15,11 @@ The last two functions are for a cell that is running. They record what check_ne
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.autosave.files.checks import evidence, newer_work
+from reitos.autosave.files.stored import Written
 from reitos.autosave.frames import call_stack
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline.execution import Execution
@@ -58,8 +59,7 @@ def has_started_ranks(cell: RunningCell) -> bool:
     return cell.files.ranks is not None and cell.execution.gather is evidence.alone
 
 
-def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] | None,
-                  has_waited: bool) -> None:
+def check_outputs(plan: ChangePlan, cell: RunningCell, written: Written | None, has_waited: bool) -> None:
     """Adds lines for the earlier outputs that were replaced or erased.
 
     has_waited: the savepoint was taken while a command ran.
@@ -75,7 +75,7 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] |
     trusts_times = knows_end or has_waited or has_started_ranks(cell)
     assert open_files.reopening is not None
     if APPLY in chosen():
-        written = rewritten.leave_out(files.find_log(written["log"]), written)
+        written = rewritten.leave_out(files.find_log(written.log), written)
     found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
     if found.old_checkpoints:
         notice = message("checkpoints-deleted", files=newer_work.list_files(found.old_checkpoints))

@@ -27,6 +27,7 @@ module_files = files(
   'rewind.py',
   'skipping.py',
   'spare_logs.py',
+  'stored.py',
   'undo_log.py',
   'undo_space.py',
   'undo_steps.py',

@@ -4,29 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from typing import Any, TypedDict
 
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.records import Changes, Name, Original, Run
+from reitos.autosave.files.stored import Written
 from reitos.state.objects.open_files import Reopened
 
 # unseen_results.py compares an obstacle with this text, to decide whether it keeps a copy of the file.
 NO_LOG = "changed, and this host has no record of how"
-
-
-class _Continued(TypedDict, total=False):
-    later: dict[str, Any]  # see Gaps.capture(); only a run that has been continued has it
-    first: dict[str, Any]  # see first_states.py; older savepoints lack it
-    removed: list[str]  # see removed_paths.py; likewise
-
-
-class Written(_Continued):
-    """Stored in a savepoint."""
-
-    log: str
-    time_ns: int
-    final: bool  # the process exited there, so it wrote nothing later
-    signatures: dict[str, list[int]]  # of the files that the cell wrote last
 
 
 def signature(path: str) -> list[int]:
@@ -40,8 +25,8 @@ def signature(path: str) -> list[int]:
 
 def changes_since(written: Written, writers: list[Reopened]) -> Changes:
     """Which files have changed, and where the open ones ended."""
-    changes = Changes([] if written["final"] else [Run(written["time_ns"])])
-    for path, saved in written["signatures"].items():
+    changes = Changes([] if written.final else [Run(written.time_ns)])
+    for path, saved in written.signatures.items():
         if signature(path) != saved:
             changes.add(Name(path, None, obstacle=NO_LOG))
     for writer in writers:
@@ -49,7 +34,7 @@ def changes_since(written: Written, writers: list[Reopened]) -> Changes:
         if (now := node_at(path)) is None:
             continue
         was = dataclasses.replace(now, size=size, mtime_ns=modified)
-        can_cut = writer.appends and not written["final"]
+        can_cut = writer.appends and not written.final
         changes.add(Original(was, digest))
         changes.add(Name(path, was, is_held=writer.appends, obstacle=NO_LOG * (now != was and not can_cut)))
     return changes

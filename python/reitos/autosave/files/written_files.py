@@ -26,6 +26,7 @@ import threading
 import time
 import types
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from typing import Any, Protocol
 
 from reitos import _state
@@ -53,10 +54,10 @@ from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import is_folder, node_at
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.undo_steps import StepFinder, UndoSteps
-from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
 from reitos.state.common.event import Event
 from reitos.state.common.host import Timer
@@ -618,13 +619,9 @@ class WrittenFiles:
             first = self._first.capture()
             removed = self._removed.capture()
         now = time.time_ns()
-        written: Written = {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
-                            "signatures": {path: without_log.signature(path) for path in paths}}
-        written["first"] = first
-        written["removed"] = removed
-        if self._later.gaps:
-            written["later"] = self._later.gaps.capture()
-        return written
+        signatures = {path: without_log.signature(path) for path in paths}
+        later = self._later.gaps.capture() if self._later.gaps else None
+        return Written(f"{execution}-{now}", now, self.stopping, signatures, first, removed, later)
 
     def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True,
                   point: Point | None = None, is_successor: bool = False) -> None:
@@ -634,7 +631,7 @@ class WrittenFiles:
         """
         if continue_options.KEEP_FILES in continue_options.chosen():
             return
-        folder = os.path.join(self._folder, written["log"])
+        folder = os.path.join(self._folder, written.log)
         with self._exclusive():
             try:
                 spare_logs.mark_unfinished(self._folder)
@@ -713,9 +710,9 @@ class WrittenFiles:
         goes_back: the cell may not produce its later files again, so none of them may be lost.
         has_waited: unseen changes are those of a child that continues too."""
         from reitos.autosave.files import import_writers
-        folder, writers = os.path.join(self._folder, written["log"]), [file for file in reopened if file.writes]
-        signatures = {after_arrival(path): signature for path, signature in written["signatures"].items()}
-        written = {**written, "signatures": signatures}
+        folder, writers = os.path.join(self._folder, written.log), [file for file in reopened if file.writes]
+        signatures = {after_arrival(path): signature for path, signature in written.signatures.items()}
+        written = replace(written, signatures=signatures)
         with self._exclusive():
             log = next((log for log in self._logs if log.folder == folder), None)
             if log and min(log.changes.runs) < (self.arrived_ns or 0):  # it describes the files of another disk
@@ -723,16 +720,16 @@ class WrittenFiles:
                 log = None
             is_as_saved = log is None and self.arrived_ns is not None  # what ran on did so elsewhere
             if is_as_saved:
-                written = {**written, "final": True}
+                written.final = True
             changes = log.changes if log else without_log.changes_since(written, writers)
             self._first = first_states.FirstStates(
-                first_states.read_saved(written.get("first"), log.changes if log else Changes()))
-            self._removed = removed_paths.RemovedPaths(removed_paths.read_saved(written.get("removed", ())))
+                first_states.read_saved(written.first, log.changes if log else Changes()))
+            self._removed = removed_paths.RemovedPaths(removed_paths.read_saved(written.removed))
             if is_as_saved and self.ranks:  # another rank may have saved a shared file a moment later
                 changes = Changes()
-            self._later.gaps = Gaps(written.get("later"))
+            self._later.gaps = Gaps(written.later)
             if log and log.went_back_ns:
-                self._later.gaps.add(Gap(written["time_ns"], log.went_back_ns, status_start_ns=0))
+                self._later.gaps.add(Gap(written.time_ns, log.went_back_ns, status_start_ns=0))
             gap = self._gap_since(written, changes, goes_back)
             self._later.gaps.add(gap)
             try:
@@ -747,7 +744,7 @@ class WrittenFiles:
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error
             self._closes.stop()  # it has counted the undo's own writes
-            self._recent.update(dict.fromkeys(written["signatures"], self._folder))
+            self._recent.update(dict.fromkeys(written.signatures, self._folder))
             for writer in writers:
                 self._resume_writer(writer)
             for path in (*of_imports, *other_writers.worker_logs):
@@ -784,7 +781,7 @@ class WrittenFiles:
         return rewind.notices(copies)
 
     def _gap_since(self, written: Written, changes: Changes, goes_back: bool) -> Gap:
-        gap = Gap(written["time_ns"], file_clock.barrier(), status_start_ns=written["time_ns"])
+        gap = Gap(written.time_ns, file_clock.barrier(), status_start_ns=written.time_ns)
         if goes_back:
             return gap._replace(status_start_ns=0)
         if self.arrived_ns is not None or not self.may_have_run_on:  # its files may just have been copied here

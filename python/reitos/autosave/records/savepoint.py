@@ -1,6 +1,7 @@
 """What a savepoint says about itself, and the stored form of that (docs/internals/state-format.md).
 
 `Details` is the field `autosave` of a savepoint's version, so it is known without loading anything.
+`SavedCell` is in its image. The parts of that which describe files and inputs are in files/stored.py.
 
 The store has only plain dicts. from_record() turns that of any release into the present type, so no other code
 needs to know what an older savepoint lacks. It ignores the keys that it does not know. That loses nothing,
@@ -9,13 +10,21 @@ because what was read is never stored again: each savepoint is described anew.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
 
+from reitos.autosave.files.stored import SavedInputs, Written, select_fields
 from reitos.autosave.records.verdict import Verdict
 from reitos.autosave.records.verification import Verification
 from reitos.autosave.records.ways import Gaps
 from reitos.wording.messages import coded, from_record, to_record
+
+if TYPE_CHECKING:
+    from reitos.autosave.clocks.moments import Moment
+    from reitos.autosave.frames.position import Position
+
+# The fields of SavedCell that hold none of the program's objects, so that they load before its set-up has run.
+PLAIN_FIELDS = "where", "clocks", "includes", "inputs", "transcript", "witnessed", "work", "workers", "written"
 
 
 def _read_place(record: dict[str, Any]) -> str:
@@ -88,3 +97,50 @@ class Details:
         return {"resumable": self.obstacle is None, "obstacle": self.obstacle,
                 "where": self.where, "where_message": to_record(self.where),
                 **{key: value for key, value in optional.items() if value}}
+
+
+@dataclass
+class SavedCell:
+    """What continuing needs besides the variables. The image has it as the variable RUNNING_CELL.
+
+    The names of the fields are the stored keys, so none may be renamed. A field's default is what the
+    savepoints of releases without that key get.
+    """
+
+    frames: Position | None = None  # None if `legacy` has the position, or if PLAIN_FIELDS alone were read
+    where: str = ""  # as in Details, to confirm that image and version belong together
+    clocks: Moment | None = None
+    includes: list[int] = field(default_factory=list)  # the counts of the coalesced cells that it covers
+    inputs: SavedInputs = field(default_factory=SavedInputs)
+    amendments: dict[str, Any] | None = None  # to a notebook's set-up; see setup/notebook_amendments.py
+    checked_classes: list[str] = field(default_factory=list)  # that rehearsals have loaded
+    transcript: bytes | None = None  # the cell's output so far
+    witnessed: bool = False  # a witness of the next steps is expected
+    work: dict[str, float] | None = None  # see WorkClock.capture()
+    workers: Any = None  # a SavedWorkers, in a savepoint with gaps
+    written: Written | None = None  # None only together with `legacy`
+    legacy: dict[str, Any] | None = None  # the whole record of release 0.2.0, for legacy/; never stored
+
+    @classmethod
+    def from_record(cls, record: dict[str, Any]) -> SavedCell:
+        """Takes the value of RUNNING_CELL. The result shares its objects."""
+        if "position" in record:  # its key `workers` means something else
+            return cls(legacy=record)
+        saved = cls(**select_fields(cls, record))
+        saved.inputs = SavedInputs(**select_fields(SavedInputs, record.get("inputs", {})))
+        saved.inputs.configuration = record.get("configuration") or {}
+        if "written" in record:
+            saved.written = Written.from_record(record["written"])
+        return saved
+
+    def to_record(self) -> dict[str, Any]:
+        assert self.frames is not None and self.written is not None
+        record = {**vars(self), "inputs": self.inputs.to_record(), "written": self.written.to_record()}
+        del record["legacy"]
+        return record
+
+    @property
+    def position(self) -> Position:
+        """The frames, for code that never gets a savepoint without them."""
+        assert self.frames is not None, "the savepoint has no frames"
+        return self.frames

@@ -57,6 +57,7 @@ from reitos.autosave.frames import call_stack, displays, lightning_display, prog
 from reitos.autosave.frames.boundaries import Boundaries, Site, site_of
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.frames.context import Activity, CellContext
 from reitos.autosave.saving.divergence import Divergence
 from reitos.autosave.saving.gaps.service import Rebuilding
@@ -819,7 +820,7 @@ class RunningCell:
             try:
                 self.durability.before_save(record)
                 if frames is not None:
-                    self.namespace[VARIABLE] = self._capture_progress(frames, where)
+                    self.namespace[VARIABLE] = self._capture_progress(frames, where).to_record()
                 self._choose_variables_to_compare(is_preempted)
                 may_stop = self.schedule.may_stop_cell() or is_preempted
                 loop_goes_on = not may_stop and code_of(where) != "place-before-line"
@@ -842,23 +843,22 @@ class RunningCell:
             self.saved.emit()
         return record.resumable
 
-    def _capture_progress(self, frames: Position, where: str) -> dict[str, Any]:
-        """Returns what continuation.py needs besides the variables. The keys are part of the stored format."""
+    def _capture_progress(self, frames: Position, where: str) -> SavedCell:
+        """Returns what continuation.py needs besides the variables."""
         from reitos.autosave.clocks import moments
-        return {
-            "frames": frames,
-            "where": str(where),
-            "clocks": moments.now(),
-            "includes": list(self._saver.coalescer.cells),
-            "inputs": self.inputs.capture(),
-            "amendments": self.amendments,
-            "checked_classes": self.rehearsals.list_checked_classes(),
-            "transcript": self.execution.capture_output(),
-            "witnessed": self.witness.is_expected(),
-            "work": self.execution.work.capture(),
-            "workers": self.rebuilding.capture_workers(),
-            "written": self.execution.capture_files(),
-        }
+        return SavedCell(
+            frames=frames,
+            where=str(where),
+            clocks=moments.now(),
+            includes=list(self._saver.coalescer.cells),
+            inputs=self.inputs.capture(),
+            amendments=self.amendments,
+            checked_classes=self.rehearsals.list_checked_classes(),
+            transcript=self.execution.capture_output(),
+            witnessed=self.witness.is_expected(),
+            work=self.execution.work.capture(),
+            workers=self.rebuilding.capture_workers(),
+            written=self.execution.capture_files())
 
     def _choose_variables_to_compare(self, is_preempted: bool) -> None:
         """Makes the save check what the cell's code can reach, or everything if the cell is about to stop."""

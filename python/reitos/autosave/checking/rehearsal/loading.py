@@ -25,6 +25,7 @@ from reitos.autosave.files.views.file_calls import FileCalls
 from reitos.autosave.files.views.overlay import Overlay
 from reitos.autosave.frames.constants import Constants
 from reitos.autosave.frames.position import Resumption
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.records.verdict import CHECKED, FAILED, UNCHECKED, UNPROTECTED, Verdict
 from reitos.autosave.sandbox import devices, offline
 from reitos.isolation.confinement import confine
@@ -109,11 +110,12 @@ def _rebuild(job: Job, namespace: dict[str, Any], missing: dict[str, str],
     running = namespace.pop(RUNNING_CELL, None)
     if running is None:
         raise NotResumable(_describe_lost_frames(job, missing))
-    needs = Needs(running["frames"], namespace, found, [])
+    frames = SavedCell.from_record(running).position
+    needs = Needs(frames, namespace, found, [])
     if name := needs.find_missing(missing):
         raise NotResumable(message("needed-variable-not-restored", name=name, why=missing[name]))
     inexact = needs.find_inexact()
-    Resumption(running["frames"], Constants())
+    Resumption(frames, Constants())
     return inexact
 
 

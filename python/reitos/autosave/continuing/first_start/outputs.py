@@ -16,7 +16,7 @@ import glob
 import json
 import os
 import shutil
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing.first_start import backups, fresh_names
@@ -30,6 +30,7 @@ from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State
 from reitos.autosave.files.nodes import FILE
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_steps import kept_link
 from reitos.autosave.files.views.overlay import COPY_BYTES_MAX
 from reitos.autosave.walk import open_logs
@@ -59,19 +60,18 @@ def _take_backups(own: str, outputs: RunOutputs) -> None:
 
 
 class FirstStart:
-    """`written` is the savepoint's result of Execution.capture_files(). For the main thread."""
+    """`written` is the savepoint's record of its files. For the main thread."""
 
-    def __init__(self, files: WrittenFiles, written: dict[str, Any],
-                 gather: evidence.Gather = evidence.alone) -> None:
+    def __init__(self, files: WrittenFiles, written: Written, gather: evidence.Gather = evidence.alone) -> None:
         self._files = files
         self._gather = gather
         self._written = written
-        self.log = self._files.find_log(written["log"])
+        self.log = self._files.find_log(written.log)
         self._folder = ""  # the scratch folder of all ranks
         self._backups = ""  # their folder, in the first rank of each host
         self._outputs = RunOutputs({}, [], [])
         self._diversion: Diversion | None = None
-        self._removed = removed_paths.read_saved(written.get("removed", ()))
+        self._removed = removed_paths.read_saved(written.removed)
         self._has_arrived = False
         self.notices: list[str] = []  # complete once the files have returned
 
@@ -138,19 +138,19 @@ class FirstStart:
         self._files.binding.subscribe(self._on_binding)
 
     def _read_states(self, changes: Changes) -> dict[str, State]:
-        states = first_states.read_saved(self._written.get("first"), changes)
-        for path in map(after_arrival, self._written["signatures"]):
+        states = first_states.read_saved(self._written.first, changes)
+        for path in map(after_arrival, self._written.signatures):
             if path not in states and not first_states.origin_of(path, states):  # as in an older savepoint
                 states[path] = CREATED
         return states
 
     def make_parent(self) -> str:
         """Returns the folder that holds this rank's scratch folders."""
-        return os.path.realpath(self._files.make_scratch_folder(self._written["log"]))
+        return os.path.realpath(self._files.make_scratch_folder(self._written.log))
 
     def _list_own(self, states: dict[str, State], changes: Changes) -> RunOutputs:
         ignored = self._files.ignored
-        paths = {*states, *changes.names, *map(after_arrival, self._written["signatures"])}
+        paths = {*states, *changes.names, *map(after_arrival, self._written.signatures)}
         known = sorted(path for path in paths if _is_kept_from_set_up(path, ignored))
         origins = {path: str(states[path]) for path in known if states.get(path) in (CREATED, DOWNLOADED)}
         since_ns = file_clock.barrier()

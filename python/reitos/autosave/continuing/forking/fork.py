@@ -18,7 +18,6 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing.forking import set_up
@@ -31,9 +30,11 @@ from reitos.autosave.files import without_log
 from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State, origin_of
 from reitos.autosave.files.inputs import arguments
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.stored import Written
 from reitos.autosave.frames.position import Position
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records.fork_point import ForkPoint
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.saving.running_cell import VARIABLE, RunningCell
 from reitos.autosave.walk import graph
 from reitos.state.common import file_prefix, native_files
@@ -47,20 +48,19 @@ from reitos.wording.messages import message
 
 TRACKERS = {"mlflow": "MLflow", "trackio": "Trackio", "comet_ml": "Comet", "neptune": "Neptune",
             "clearml": "ClearML", "aim": "Aim"}
-# Of the savepoint's record of files; see Execution.capture_files().
-KEPT_FIELDS = "seconds", "loss_name", "had_finite_loss"
 
 
-def _read_written(checkout: Checkout, point: ForkPoint, version: int) -> dict[str, Any]:
+def _read_written(checkout: Checkout, point: ForkPoint, version: int) -> Written:
     """Returns the savepoint's record of its files, without loading any of its objects."""
     image = checkout.saver.ask("checkout", version=version, lineage=point.lineage)[1]
     try:
-        running = graph.read_outline(image[0], image[1:], VARIABLE).variables.get(VARIABLE, {})
+        outline = graph.read_outline(image[0], image[1:], VARIABLE)
     finally:
         close_all(image)
-    if "frames" not in running or "first" not in running.get("written", {}) or "inputs" not in running:
+    running = SavedCell.from_record(outline.variables.get(VARIABLE, {}))
+    if running.written is None or running.written.first is None or not running.inputs.record:
         raise NotResumable(message("fork-of-old-savepoint"))
-    return dict(running["written"])
+    return running.written
 
 
 def _find_tracker() -> str:
@@ -132,14 +132,14 @@ class Fork:
 
     # ---- planning ----
 
-    def with_later_outputs(self, running: dict[str, Any]) -> dict[str, Any]:
-        """Returns `running` for comparing inputs, among which the original's later outputs must not count."""
-        signatures = {**dict.fromkeys(self._saved.list_later(), []), **self._written["signatures"]}
-        return {**running, "written": {**self._written, "signatures": signatures}}
+    def with_later_outputs(self) -> Written:
+        """Returns the record of files for comparing inputs, which must exclude the original's later outputs."""
+        signatures = {**dict.fromkeys(self._saved.list_later(), []), **self._written.signatures}
+        return replace(self._written, signatures=signatures)
 
-    def describe_written(self) -> dict[str, Any]:
+    def describe_written(self) -> Written:
         """Returns the record of files for the set-ups, which must not see the original's later files either."""
-        return {**self._written, "first": self._saved.first}
+        return replace(self._written, first=self._saved.first)
 
     def draft(self, plan: ChangePlan, outcomes: tuple[Outcome, Outcome] | None,
               old_arguments: list[str] | None) -> None:
@@ -204,7 +204,7 @@ class Fork:
                 each.content = (self._layout.moved[path], *rest)  # type: ignore[assignment]
                 each.file.name = self._moves.respell(os.fsdecode(each.file.name), each.content[0])
 
-    def _describe_own(self, log: str, folders: list[str]) -> dict[str, Any]:
+    def _describe_own(self, log: str, folders: list[str]) -> Written:
         """Returns the record of files that a savepoint of the fork would have now."""
         files = self._layout.list_new_files()
         first: dict[str, State] = {path: state for path, state in self._saved.first.items()
@@ -212,13 +212,14 @@ class Fork:
         for path in (*folders, *files):
             if path in folders or not origin_of(path, first):
                 first[path] = CREATED
-        return {**{name: self._written[name] for name in KEPT_FIELDS if name in self._written},
-                "log": log, "time_ns": time.time_ns(), "final": True, "first": first,
-                "removed": [self._moves.find(path) for path in self._written.get("removed", ())],
-                "signatures": {path: without_log.signature(path) for path in files if not os.path.islink(path)}}
+        saved = self._written
+        signatures = {path: without_log.signature(path) for path in files if not os.path.islink(path)}
+        return Written(log, time.time_ns(), final=True, signatures=signatures, first=first,
+                       removed=[self._moves.find(path) for path in saved.removed], seconds=saved.seconds,
+                       loss_name=saved.loss_name, had_finite_loss=saved.had_finite_loss)
 
     @contextlib.contextmanager
-    def creating(self, running: dict[str, Any], position: Position) -> Iterator[None]:
+    def creating(self, running: SavedCell, position: Position) -> Iterator[None]:
         """Makes the loaded savepoint the fork's own. The block must return its files, or they are removed."""
         cell, layout = self._cell, self._layout
         cell.execution.key = self._point.key
@@ -234,7 +235,7 @@ class Fork:
                 with cell.files.unobserved():
                     self._point.commit(layout.guard.to_record(), [*folders, *layout.list_new_files()], log)
                     files.enter_context(layout.creating())
-                running["written"] = self._describe_own(log, folders)
+                running.written = self._describe_own(log, folders)
                 cell.files.guard = layout.guard.check
                 try:
                     yield

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from reitos.autosave.files import first_states
 from reitos.autosave.files.checks import evidence
@@ -18,6 +18,7 @@ from reitos.autosave.files.checks.outputs import Output
 from reitos.autosave.files.nodes import FILE, Node, node_at, survey
 from reitos.autosave.files.records import IGNORED, Changes, Original
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import OVERFLOW
 from reitos.autosave.files.undo_steps import homes_of, kept_link
 from reitos.state.common import file_prefix
@@ -39,18 +40,17 @@ def _copy_start(source: str, size: int, target: BinaryIO) -> bool:
 
 
 class SavedFiles:
-    """`written` is the savepoint's result of Execution.capture_files(), and `log` its undo log's folder."""
+    """`written` is the savepoint's record of its files, and `log` its undo log's folder."""
 
-    def __init__(self, written: dict[str, Any], log: str | None) -> None:
+    def __init__(self, written: Written, log: str | None) -> None:
         self._log = log
         self._changes = Changes()
         self._homes: dict[str, list[str]] = {}
         self.read_log()
-        self.time_ns: int = min(self._changes.runs, default=written["time_ns"])
-        stored = written.get("outputs", written["signatures"])
-        self._outputs = {path: Output(*fields) for path, fields in stored.items() if fields}
+        self.time_ns: int = min(self._changes.runs, default=written.time_ns)
+        self._outputs = {path: Output(*fields) for path, fields in written.outputs.items() if fields}
         self._open: dict[str, Content] = {}
-        self.first = first_states.read_saved(written.get("first"), self._changes)
+        self.first = first_states.read_saved(written.first, self._changes)
 
     def read_log(self) -> None:
         """Learns what the run has changed by now."""

@@ -40,6 +40,7 @@ from reitos.autosave.frames.position import Position, waits_for_command
 from reitos.autosave.planning.changes import ChangePlan, Verdict
 from reitos.autosave.records import ways
 from reitos.autosave.records.command import Command
+from reitos.autosave.records.savepoint import PLAIN_FIELDS, SavedCell
 from reitos.autosave.saving.running_cell import VARIABLE, RunningCell
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.autosave.saving.workers import workers
@@ -62,8 +63,6 @@ from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message, reason_of
 
 POLL_S = 2
-# The entries of a savepoint's description of its cell that hold none of the program's objects.
-PLAIN_ENTRIES = "where", "clocks", "includes", "inputs", "transcript", "witnessed", "work", "workers", "written"
 
 
 def _read_steps(frames: dict[str, Any]) -> list[Step]:
@@ -101,7 +100,7 @@ class Attempt:
         self._is_edited = cell.source != autosave.source
 
         # Set by begin().
-        self._running: dict[str, Any] = {}
+        self._running: SavedCell  # only its PLAIN_FIELDS
         self._shapes: list[int] = []  # of the top levels that are not compiled yet
         self._steps: list[Step] = []
         self._notes: list[str] = []
@@ -135,7 +134,8 @@ class Attempt:
         file_guard.check_exactness(plan, autosave.caveat)
         file_guard.check_newer_work(plan, cell.execution, autosave)
         self._read_outline()
-        self._outputs = FirstStart(cell.files, self._running["written"], cell.execution.gather)
+        assert self._running.written is not None
+        self._outputs = FirstStart(cell.files, self._running.written, cell.execution.gather)
         if not self._command.dry_run:
             self._outputs.recover()
         self._check(plan)
@@ -159,20 +159,21 @@ class Attempt:
             raise NotResumable(message("loops-not-restored", why=outline.missing.get(VARIABLE)))
         if "frames" not in running:
             raise NotResumable(message("rebuild-failed", why=message("rebuild-without-loop")))
-        self._running = loading.build({key: running[key] for key in PLAIN_ENTRIES if key in running}, {})
+        plain = loading.build({key: running[key] for key in PLAIN_FIELDS if key in running}, {})
+        self._running = SavedCell.from_record(plain)
         self._shapes = [top["shape"] for top in running["frames"]["top_levels"]]
         self._steps = _read_steps(running["frames"])
 
     def _check(self, plan: ChangePlan) -> None:
         """Raises NotResumable if the run cannot continue with its present inputs and outputs."""
         cell = self._cell
-        file_guard.check_outputs(plan, cell, self._running.get("written"), False)
-        inputs = cell.inputs.draft(self._running, plan, cell.execution.gather)
+        file_guard.check_outputs(plan, cell, self._running.written, False)
+        inputs = cell.inputs.draft(self._running.inputs, self._running.written, plan, cell.execution.gather)
         changed = [each.name for each in plan.changes if not each.is_unavoidable
                    if inputs or each.verdict is not Verdict.CERTAIN]
         changed = cell.execution.gather("inputs of the set-up", changed)
         if self._corrections:
-            self._changes = Changes(self._checkout, cell, self._corrections, dict(self._running), inputs)
+            self._changes = Changes(self._checkout, cell, self._corrections, self._running, inputs)
             steps = self._changes.relocate(self._steps)
             if inputs or any(new.text != old.text for new, old in zip(steps, self._steps, strict=True)):
                 self._is_edited = True
@@ -264,18 +265,19 @@ class Attempt:
         if VARIABLE not in saved.variables:
             raise NotResumable(message("loops-not-restored", why=saved.missing.get(VARIABLE)))
         running = saved.variables.pop(VARIABLE)
-        self._require_usable(saved, running["frames"])
+        stored = running["frames"]  # a Position whose objects are still graph nodes
+        self._require_usable(saved, stored)
         variables = {name: value for name, value in saved.variables.items()
                      if modules.is_variable(name) and name not in CARRIED}
-        frames = Frames(running["frames"], levels, stop, [step.point for step in self._steps])
+        frames = Frames(stored, levels, stop, [step.point for step in self._steps])
         process = ProcessState(saved, namespace, cell.host.ipython)
 
         pairing = Pairing(saved)
         frames.add_to(pairing, [step.describe() for step in self._steps])
         for name, value in variables.items():
-            pairing.add(value, namespace.get(name, ABSENT), name, name not in running["frames"]["needs"])
+            pairing.add(value, namespace.get(name, ABSENT), name, name not in stored["needs"])
         process.add_to(pairing)
-        for name, stream in running["frames"]["output"]["streams"].items():
+        for name, stream in stored["output"]["streams"].items():
             pairing.add(stream, redirection.capture()["streams"].get(name, ABSENT), f"sys.{name}")
         if not self._pair(pairing, is_last):
             return False
@@ -298,8 +300,9 @@ class Attempt:
             position = self._apply_changes(position)
             frames.correct(position)
         self._notes += Downtime(cell.host, cell.source, self._autosave.count,
-                                self._running.get("clocks")).skip(position, is_edited=self._is_edited)
-        self._notes += workers.load(self._running.pop("workers", None))
+                                self._running.clocks).skip(position, is_edited=self._is_edited)
+        self._notes += workers.load(self._running.workers)
+        self._running.workers = None  # to free their states
         redirection.restore(position["output"])
         self._return_files(position, loader)
         self._follower.stop(frames.write())
@@ -349,9 +352,9 @@ class Attempt:
     def _return_files(self, position: Position, loader: Loader) -> None:
         cell = self._cell
         self._outputs.leave(loader.replaced, self._changes.new_paths if self._changes else set())
-        self._notes += cell.execution.rewind_files(self._running["written"], waits_for_command(position))
+        self._notes += cell.execution.rewind_files(self._running.written, waits_for_command(position))
         self._notes += self._outputs.notices
-        self._notes += cell.inputs.commit(self._running, self._checkout.saver.ask, self._autosave.parent)
+        self._notes += cell.inputs.commit(self._checkout.saver.ask, self._autosave.parent)
 
     def _start_loop(self, position: Position, levels: list[Level]) -> None:
         """Starts the cell's clocks, output and savepoints, as continuation.py does after a restore."""
@@ -359,15 +362,15 @@ class Attempt:
         if cell.execution.gather is not evidence.alone:
             loader_replay.replay_and_meet(cell, position)
         self._checkout.changes.forget()
-        self._checkout.saver.coalescer.note_continued(running.get("includes", []))
-        self._output.begin(self._autosave, running.get("transcript"), self._notes)
+        self._checkout.saver.coalescer.note_continued(running.includes)
+        self._output.begin(self._autosave, running.transcript, self._notes)
         with displays.guarded(cell.notices):
             displays.show_bars()
-        cell.execution.resume_clocks(running.get("work"), running.get("written"))
-        if work := running.get("work"):
-            spared_work.record(cell, work, is_script=cell.host.is_script)
+        cell.execution.resume_clocks(running.work, running.written)
+        if running.work:
+            spared_work.record(cell, running.work, is_script=cell.host.is_script)
         self._changes = self._corrections = None  # they hold the loaded frames
         cell.rebuilding.end_set_up(self._autosave.gaps)
         cell.protection.on_continued()
-        cell.witness.verify(self._verifier, self._output, running.get("witnessed", False),
+        cell.witness.verify(self._verifier, self._output, running.witnessed,
                             self._is_edited or bool(cell.execution.inexact), levels)

@@ -12,7 +12,6 @@ import linecache
 import types
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing.corrections import frames
@@ -25,6 +24,7 @@ from reitos.autosave.frames.call_stack import is_library
 from reitos.autosave.frames.position import Position
 from reitos.autosave.planning import report
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.state.frames import definitions
 from reitos.state.frames.syntax import Body
@@ -61,10 +61,10 @@ def _relocate_function(step: Step) -> Step:
 
 
 class Changes:
-    """For one attempt. `running` has the plain entries of the savepoint's description of its cell."""
+    """For one attempt. `running` has only its PLAIN_FIELDS."""
 
     def __init__(self, checkout: Checkout, cell: RunningCell, corrections: Corrections,
-                 running: dict[str, Any], inputs: ChangedInputs) -> None:
+                 running: SavedCell, inputs: ChangedInputs) -> None:
         self._checkout = checkout
         self._cell = cell
         self._corrections = corrections
@@ -75,7 +75,7 @@ class Changes:
     def draft(self, plan: ChangePlan) -> None:
         """Adds the lines that ask for consent."""
         plan.add(Change(Kind.SETTING, "the set-up", Verdict.CONFIRM, note=message("rebuild-takes-changes")))
-        if any((self._running.get("workers") or {}).get("states", {}).values()):
+        if self._running.workers and any(self._running.workers["states"].values()):
             note = message("workers-keep-values")
             plan.add(Change(Kind.SETTING, "workers", Verdict.CONFIRM, note=note, notice=note))
 
@@ -100,8 +100,7 @@ class Changes:
             corrections.resume(position, {})
         except LoadAgain:
             raise NotResumable(message("rebuild-changed", what="a running generator")) from None
-        set_up = SetUp(self._checkout, corrections, self._inputs, plan, self._running["written"],
-                       self._cell.files)
+        set_up = SetUp(self._checkout, corrections, self._inputs, plan, self._running.written, self._cell.files)
         set_up.draft_script()
         corrections.draft(plan)
         plan.require_applicable()

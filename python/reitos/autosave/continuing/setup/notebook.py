@@ -42,6 +42,7 @@ from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records import history
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.history import Version
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.host import Host
 from reitos.state.common.names import cell_sources
@@ -86,7 +87,7 @@ class NotebookChanges:
     """
 
     def __init__(self, checkout: Checkout, later: LaterChanges, autosave: Autosave, request: Command,
-                 running: dict[str, Any], inputs: ChangedInputs, files: WrittenFiles) -> None:
+                 running: SavedCell, inputs: ChangedInputs, files: WrittenFiles) -> None:
         self._checkout = checkout
         self._host = checkout.host
         self._later = later
@@ -110,13 +111,13 @@ class NotebookChanges:
         if any([self._later.has_steps, self._unrun, self._inputs, corrections.earlier_cells]):
             with contextlib.closing(self._stored):
                 pinned = self._examine(plan, corrections)
-            self._later.merge(self._running["frames"], pinned)
+            self._later.merge(self._running.position, pinned)
 
     def _examine(self, plan: ChangePlan, corrections: Corrections) -> set[str]:
         """Observes the later changes, and amends the set-up with them. Returns the variables to pin."""
         self._is_examined = True
         later = self._later
-        code = later.loop_code(self._running["frames"])
+        code = later.loop_code(self._running.position)
         observer = Observer(self._stored, later.history, later.savepoint["version"], code,
                             later.present or Present(later.head, {}, set(), set(), set()), self._host.namespace)
         self._set_up = set_up = NotebookSetUp(self._checkout, self._autosave, later, self._running,
@@ -166,7 +167,7 @@ class NotebookChanges:
         """Returns the line for a cell's edited definitions. It asks, unless they cannot affect the loop."""
         sources = [cell["cell"]["source"] for cell in self._set_up.originals.cells]
         sources += [*cell_sources(self._host.namespace), *self._unrun.values()]
-        sources += [corrections.saved_source, corrections.source, *self._running["frames"]["needs"]]
+        sources += [corrections.saved_source, corrections.source, *self._running.position["needs"]]
         name = f"cell [{count}]"
         if unused_code.are_unused_functions(nodes, sources):
             return Change(Kind.CODE, name, Verdict.CERTAIN, note=message("edited-functions-unused"))
@@ -241,7 +242,7 @@ class NotebookChanges:
         if reassigned := self._later.history.reassigned:
             _list_reset(plan, reassigned & self._find_changed_by_run())
         if not self._is_examined and not corrections.needs_setup:
-            return self._running.get("amendments")
+            return self._running.amendments
         with contextlib.closing(self._stored):
             if not self._is_examined:
                 self._examine(plan, corrections)

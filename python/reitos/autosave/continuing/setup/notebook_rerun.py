@@ -27,6 +27,7 @@ from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.records import history
+from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.saving.timeline.execution import key_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.restored import abridged
@@ -45,26 +46,26 @@ def _imports_own_module(node: ast.AST) -> bool:
 class NotebookSetUp:
     """The set-up of a loaded savepoint. Call select() before the merge, and draft() after the corrections."""
 
-    def __init__(self, checkout: Checkout, autosave: Autosave, later: LaterChanges, running: dict[str, Any],
+    def __init__(self, checkout: Checkout, autosave: Autosave, later: LaterChanges, running: SavedCell,
                  inputs: ChangedInputs, files: WrittenFiles) -> None:
         self._checkout = checkout
         self._host = checkout.host
         self._present_version = later.head
-        self._written = running.get("written")
+        self._written = running.written
         self._inputs = inputs
         self._files = files
         line = history.line_up_to(checkout.saver.ask, later.savepoint["parent"])
-        if running.get("amendments"):
-            self.accepted = Amendments(**running["amendments"])
+        if running.amendments:
+            self.accepted = Amendments(**running.amendments)
             line = notebook_history.line_before(checkout.saver.ask, self.accepted.start, line)
         else:
             line = history.before_run(line, key_of(autosave.name))
             self.accepted = Amendments(line[-1]["version"] if line else 0)
         self._with_state = {each["version"]: each for each in line if not each.get("coalesced")}
         self._start = next(reversed(self._with_state), 0)
-        self.code = later.loop_code(running["frames"])
+        self.code = later.loop_code(running.position)
         self.originals = notebook_history.Originals(notebook_history.executed(line), self._host)
-        self.entry = Entry(autosave.source, running["frames"], self._host)
+        self.entry = Entry(autosave.source, running.position, self._host)
         self.control = build(self.originals, self.entry, self.accepted)
 
         # Set by select().

@@ -18,7 +18,6 @@ import pickle
 import time
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing.comparing import outline, scopes
@@ -43,6 +42,7 @@ from reitos.autosave.continuing.setup.job import Job, Outcome, Side
 from reitos.autosave.continuing.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
 from reitos.autosave.continuing.setup.real_run import RealRun
 from reitos.autosave.files.inputs.changed import ChangedInputs
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.sandbox import devices
@@ -89,13 +89,13 @@ class SetUp:
     """
 
     def __init__(self, checkout: Checkout, corrections: Corrections, inputs: ChangedInputs, plan: ChangePlan,
-                 written: dict[str, Any] | None, files: WrittenFiles) -> None:
+                 written: Written | None, files: WrittenFiles) -> None:
         self._checkout = checkout
         self._corrections = corrections
         self._inputs = inputs
         self._plan = plan
         self._is_rank = files.ranks is not None
-        self._first = FirstStart(files, written or {"log": "", "signatures": {}})  # old savepoints lack it
+        self._first = FirstStart(files, written or Written("", 0, False, {}))  # old savepoints lack it
         self.new_paths: set[str] = set()  # that only the edited set-up uses
 
         # Set by compare().

@@ -88,7 +88,7 @@ class Outputs:
         self._known: dict[str, Output] = {}
 
     def capture(self, signatures: dict[str, list[int]]) -> dict[str, list[int | None]]:
-        """Returns the fields of each Output by path. signatures: see without_log.Written."""
+        """Returns the fields of each Output by path. signatures: see stored.Written."""
         before = self._known
         self._known = {}
         for path, signature in signatures.items():

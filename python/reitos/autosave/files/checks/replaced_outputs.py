@@ -13,9 +13,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
 
 from reitos.autosave.files.checks import evidence, outputs
 from reitos.autosave.files.checks.evidence import Gather
@@ -23,6 +22,7 @@ from reitos.autosave.files.checks.outputs import Output, is_below
 from reitos.autosave.files.nodes import FILE, Node, node_at
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, Changes, Name, Run
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import HORIZON_NS, OVERFLOW
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common import file_prefix, fingerprints
@@ -152,10 +152,9 @@ def _has_only_appended(changes: Changes, path: str) -> bool:
     return os.access(path, os.R_OK) and file_prefix.matches(path, name.was.size, digest)
 
 
-def _read_outputs(written: Mapping[str, Any]) -> dict[str, Output]:
-    """Returns the outputs that had content, by their paths here. Older savepoints have no checksums."""
-    stored = written.get("outputs", written["signatures"])
-    saved = {after_arrival(path): Output(*fields) for path, fields in stored.items() if fields}
+def _read_outputs(written: Written) -> dict[str, Output]:
+    """Returns the outputs that had content, by their paths here."""
+    saved = {after_arrival(path): Output(*fields) for path, fields in written.outputs.items() if fields}
     return {path: output for path, output in saved.items() if output.size}
 
 
@@ -190,17 +189,17 @@ def _find_differing(saved: dict[str, Output], reopening: Reopening, changes: Cha
     return differing
 
 
-def _assume_changes(written: Mapping[str, Any], files: WrittenFiles) -> Changes:
+def _assume_changes(written: Written, files: WrittenFiles) -> Changes:
     """Returns when the run may have executed on these disks, for a savepoint without an undo log."""
-    if written["final"] or files.unlike_mirror is not None:
+    if written.final or files.unlike_mirror is not None:
         return Changes()
     end_ns = files.crashed_by_ns
-    if end_ns is not None and end_ns < written["time_ns"]:  # the job has restarted its own step
+    if end_ns is not None and end_ns < written.time_ns:  # the job has restarted its own step
         end_ns = None
-    return Changes([Run(written["time_ns"], end_ns)])
+    return Changes([Run(written.time_ns, end_ns)])
 
 
-def _is_expected(path: str, written: Mapping[str, Any], files: WrittenFiles, reopening: Reopening) -> bool:
+def _is_expected(path: str, written: Written, files: WrittenFiles, reopening: Reopening) -> bool:
     """Returns whether the output should be on this machine as it was saved."""
     if path in files.ignored or not outputs.is_result(path):
         return False
@@ -208,7 +207,7 @@ def _is_expected(path: str, written: Mapping[str, Any], files: WrittenFiles, reo
         return False
     if files.unlike_mirror is not None:  # a notice has named the files that the mirror could not bring
         return path in files.unlike_mirror
-    if written.get("host") == os.uname().nodename or os.path.lexists(path):
+    if written.host == os.uname().nodename or os.path.lexists(path):
         return True
     return is_below(path, os.getcwd())  # any other may be on the last host's own disk
 
@@ -231,15 +230,14 @@ def _select_old_checkpoints(erased: Iterable[str], saved: dict[str, Output]) -> 
     return old
 
 
-def find(written: Mapping[str, Any], files: WrittenFiles, reopening: Reopening, trusts_times: bool,
+def find(written: Written, files: WrittenFiles, reopening: Reopening, trusts_times: bool,
          gather: Gather = evidence.alone) -> ReplacedOutputs:
     """Returns the outputs that something else has replaced or erased. All ranks get the same result.
 
     Call it once the savepoint is loaded, and before its files are returned.
-    written: the result of Execution.capture_files().
     trusts_times: whether an unrecorded change just before the recorded end of the run counts as its own.
     """
-    log = files.find_log(written["log"])
+    log = files.find_log(written.log)
     changes = evidence.read_log(log, files.crashed_by_ns)
     doubt_ns = 0 if trusts_times or changes is None else HORIZON_NS
     if changes is None:

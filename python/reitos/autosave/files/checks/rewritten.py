@@ -8,8 +8,10 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+
+from reitos.autosave.files.stored import Written
 
 NAME = "rewritten"
 
@@ -32,12 +34,10 @@ def note(log: str | None, paths: Iterable[str]) -> None:
         Path(log, NAME).write_text(json.dumps(times))
 
 
-def leave_out(log: str | None, written: dict[str, Any]) -> dict[str, Any]:
-    """Returns a savepoint's record of its files, without those that are still as note() has found them."""
+def leave_out(log: str | None, written: Written) -> Written:
+    """Returns a savepoint's record of its files, without the outputs that are as note() has found them."""
     if log is None:
         return written
     paths = {path for path, time in _read(log).items() if time == _changed_at(path)}
-    result = dict(written)
-    for key in written.keys() & {"signatures", "outputs"}:
-        result[key] = {path: entry for path, entry in written[key].items() if path not in paths}
-    return result
+    outputs = {path: entry for path, entry in written.outputs.items() if path not in paths}
+    return replace(written, outputs=outputs)

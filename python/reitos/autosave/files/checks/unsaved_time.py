@@ -21,7 +21,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
@@ -97,7 +97,7 @@ class UnsavedTime:
         """Returns the longest delays, for the savepoint that is being taken."""
         return [max(delay.longest_s, delay.seconds or 0) for delay in (self._blocked, self._overdue)]
 
-    def resume(self, captured: list[float]) -> None:
+    def resume(self, captured: Sequence[float]) -> None:
         self._blocked.longest_s, self._overdue.longest_s = captured
 
     def restart(self, log: str | None, saved_s: float) -> None:

@@ -8,7 +8,6 @@ record is unchanged, every savepoint gets the same objects, which the store keep
 from __future__ import annotations
 
 import itertools
-from typing import Any
 
 from reitos.autosave.files import events
 from reitos.autosave.files.inputs import file_states
@@ -38,7 +37,8 @@ class Completion:
         self._digests_left = DIGESTS_MAX
         self._budget = fingerprints.Budget(HASHED_BYTES_MAX)
 
-    def capture(self) -> dict[str, Any]:
+    def capture(self) -> tuple[str, dict[str, bytes]]:
+        """Returns the encoded record, and the contents of the small files."""
         recorder = self._recorder
         recorder.take_deferred()
         recorder.adopt_summary()
@@ -56,7 +56,7 @@ class Completion:
         if not ambient.excluded:  # an excluded variable may have come from any file
             contents = {path: data for path, data in self._contents.items()
                         if not secret_values.is_in_bytes(data)}
-        return {"record": self._text, "contents": contents}
+        return self._text, contents
 
     def _drop_outputs(self) -> None:
         """Forgets what native code, a child or another rank has changed. An edited text stays an input."""

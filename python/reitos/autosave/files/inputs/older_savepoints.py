@@ -1,6 +1,6 @@
 """Checks the settings files of a savepoint that has no record of inputs.
 
-Such a savepoint may have the entry "configuration", with the CRC-32 of each settings file that its cell has
+Such a savepoint may have SavedInputs.configuration, with the CRC-32 of each settings file that its cell has
 read, or None if the cell wrote the file. The versions of earlier cells have each input's size and time.
 """
 

@@ -16,7 +16,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from reitos.autosave.files import named_files
 from reitos.autosave.files.checks import evidence
@@ -31,6 +31,7 @@ from reitos.autosave.files.inputs.scratch_files import ScratchFiles
 from reitos.autosave.files.inputs.sites import RunningCall, is_read_by_loop
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.stored import SavedInputs, Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.resources import job_values
 from reitos.state.common import continue_options
@@ -63,6 +64,7 @@ class RunInputs:
         self.command_line = arguments.given  # with which the run's state was computed
 
         # The findings of draft().
+        self._stored = SavedInputs()
         self._saved = Record()
         self._saved_line = CommandLine()
         self._variables: list[str] = []
@@ -75,26 +77,27 @@ class RunInputs:
         """Takes the running calls of the savepoint that is about to be captured, from the outermost."""
         self._recorder.note_loops(list(calls))
 
-    def capture(self) -> dict[str, Any]:
-        """Returns the entry "inputs" of a savepoint. Its keys are part of the stored format."""
-        return {**self._completion.capture(), "arguments": arguments.masked(self.command_line.words),
-                "job": job_values.present() | self.command_line.job, "packages": packages.capture_imported(),
-                "scratch": self._scratch.capture(self._recorder.record)}
+    def capture(self) -> SavedInputs:
+        record, contents = self._completion.capture()
+        return SavedInputs(record, contents, arguments.masked(self.command_line.words),
+                           job_values.present() | self.command_line.job, packages.capture_imported(),
+                           self._scratch.capture(self._recorder.record))
 
     # ---- comparing ----
 
-    def draft(self, running: dict[str, Any], plan: ChangePlan, gather: Gather) -> ChangedInputs:
+    def draft(self, stored: SavedInputs, written: Written | None, plan: ChangePlan,
+              gather: Gather) -> ChangedInputs:
         """Adds a line to the plan for each input that differs. Returns those that concern the set-up."""
         from reitos.autosave.files.inputs import lines
         from reitos.autosave.files.inputs.changed import ChangedInputs
         self._as_saved = continue_options.AS_SAVED in continue_options.chosen()
-        self._read_saved(running)
+        self._read_saved(stored)
         present_job = job_values.present() | arguments.given.job
         self._variables = self._find_variables(present_job)
-        self._file_changes = self._find_files(running.get("written") or {}, present_job, gather)
+        self._file_changes = self._find_files(written, present_job, gather)
         self._files.changed_inputs = set(map(os.path.realpath, self._file_changes.changed))
-        plan.changes += lines.of_packages(running.get("inputs", {}).get("packages"))
-        self._scratch.draft(running.get("inputs", {}), plan, gather)
+        plan.changes += lines.of_packages(stored.packages)
+        self._scratch.draft(stored, plan, gather)
         changed = ChangedInputs()
         old_words = self._saved_line.spelled_as(arguments.given)
         if self._as_saved:
@@ -128,12 +131,13 @@ class RunInputs:
             return True
         return self._as_saved
 
-    def _read_saved(self, running: dict[str, Any]) -> None:
-        if stored := running.get("inputs"):
-            self._saved = Record.decode(stored["record"], stored["contents"])
-            self._saved_line = CommandLine(stored["arguments"], stored["job"])
+    def _read_saved(self, stored: SavedInputs) -> None:
+        self._stored = stored
+        if stored.record:
+            self._saved = Record.decode(stored.record, stored.contents)
+            self._saved_line = CommandLine(stored.arguments, stored.job)
         else:
-            self._saved = Record(files=older_savepoints.read_files(running.get("configuration") or {}))
+            self._saved = Record(files=older_savepoints.read_files(stored.configuration))
             self._saved_line = CommandLine(arguments.of_run_file)
 
     def _set_unknown_variables(self) -> dict[str, str]:
@@ -164,15 +168,17 @@ class RunInputs:
             names.append(name)
         return sorted(names)
 
-    def _find_files(self, written: dict[str, Any], present_job: job_values.Values,
+    def _find_files(self, written: Written | None, present_job: job_values.Values,
                     gather: Gather) -> FileChanges:
         """Returns the files and folders that differ, leaving out what the run itself has `written`."""
         log = None
-        if written:
-            log = evidence.read_log(self._files.find_log(written["log"]), self._files.crashed_by_ns)
-        outputs = set(map(moved_folder.after_arrival, written.get("signatures", ())))
+        outputs = set()
         is_other_disk = self._files.unlike_mirror is not None
-        is_same_host = written.get("host") == os.uname().nodename and not is_other_disk
+        is_same_host = False
+        if written:
+            log = evidence.read_log(self._files.find_log(written.log), self._files.crashed_by_ns)
+            outputs = set(map(moved_folder.after_arrival, written.signatures))
+            is_same_host = written.host == os.uname().nodename and not is_other_disk
         jobs = self._saved_line.job, present_job
         return Comparison(self._saved, log or Changes(), outputs, jobs, is_same_host, is_other_disk).run(gather)
 
@@ -186,7 +192,7 @@ class RunInputs:
                 if is_obsolete(os.path.realpath(path)):
                     del states[path]
 
-    def commit(self, running: dict[str, Any], ask: older_savepoints.Ask, parent: int | None) -> list[str]:
+    def commit(self, ask: older_savepoints.Ask, parent: int | None) -> list[str]:
         """Adopts what draft() has found, and returns notices. `parent` is the version before the cell."""
         notes = self._scratch.commit() + self._commit_files()
         for name in self._variables:
@@ -196,8 +202,8 @@ class RunInputs:
             _set_variable(name, variable.value)
         self._recorder.resume(self._saved)
         notes += self._commit_arguments()
-        if parent and "inputs" not in running:
-            notes += older_savepoints.describe_earlier_cells(ask, parent, set(running.get("configuration", ())))
+        if parent and not self._stored.record:
+            notes += older_savepoints.describe_earlier_cells(ask, parent, set(self._stored.configuration))
         return notes
 
     def _commit_files(self) -> list[str]:

@@ -16,6 +16,7 @@ from reitos.autosave.files.checks.evidence import Gather
 from reitos.autosave.files.checks.outputs import GENERATED_NAME
 from reitos.autosave.files.inputs import arguments, variable_reads
 from reitos.autosave.files.inputs.record import Record
+from reitos.autosave.files.stored import SavedInputs
 from reitos.resources import job_values
 from reitos.state.common import continue_options, names
 from reitos.state.common.restored import abridged
@@ -72,14 +73,14 @@ class ScratchFiles:
                               "entries": "\0".join(scratch_folders.list_entries(folder))})
         return saved
 
-    def draft(self, inputs: dict[str, Any], plan: ChangePlan, gather: Gather) -> None:
+    def draft(self, inputs: SavedInputs, plan: ChangePlan, gather: Gather) -> None:
         """Adds the moved folders to the plan, and asks for consent if any rank lacks its files."""
         from reitos.autosave.planning.changes import Change, Kind, Verdict
-        settings = {contents[:SAMPLE_BYTES] for contents in inputs.get("contents", {}).values()}
+        settings = {contents[:SAMPLE_BYTES] for contents in inputs.contents.values()}
         problems = []
         for move in scratch_folders.moves:
             move.fixed -= settings  # our own copies of small files
-            for saved in inputs.get("scratch", ()):
+            for saved in inputs.scratch:
                 if saved["folder"] == move.new and (problem := self._compare(move, saved, plan)):
                     problems.append(json.dumps([move.variable, to_record(problem)]))
         problems = gather("scratch files", problems)

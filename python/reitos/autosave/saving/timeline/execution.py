@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.files.checks import evidence, state_files, unsaved_time
 from reitos.autosave.files.checks.outputs import Outputs
-from reitos.autosave.files.without_log import Written
+from reitos.autosave.files.stored import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames import progress
 from reitos.autosave.frames.call_stack import Level
@@ -411,7 +411,7 @@ class Execution:
 
     def describe_savepoint(self, where: str, obstacle: str | None, first_unsaved: int | None) -> Details:
         """For the record of the savepoint that has just been encoded."""
-        log = self._written["log"] if self._written else ""
+        log = self._written.log if self._written else ""
         return Details(
             where=where,
             obstacle=obstacle,
@@ -426,28 +426,32 @@ class Execution:
             ranks=self.describe_generation(log) if log and self.describe_generation else None,
             run=self.describe_run())
 
-    def capture_files(self) -> dict[str, Any]:
-        """Returns a Written, with further entries for reitos.autosave.files.checks."""
-        self._written = self._files.capture(self.key)
-        return {**self._written, "outputs": self._outputs.capture(self._written["signatures"]),
-                "host": os.uname().nodename, "delays": self.unsaved.capture(), "seconds": self.work.seconds,
-                "loss_name": self.loss_name, "had_finite_loss": self.had_finite_loss,
-                "attempts": self.describe_attempts()}
+    def capture_files(self) -> Written:
+        """Returns the record of files for the savepoint that is being taken."""
+        written = self._written = self._files.capture(self.key)
+        written.outputs = self._outputs.capture(written.signatures)
+        written.host = os.uname().nodename
+        written.delays = self.unsaved.capture()
+        written.seconds = self.work.seconds
+        written.loss_name = self.loss_name
+        written.had_finite_loss = self.had_finite_loss
+        written.attempts = self.describe_attempts()
+        return written
 
-    def resume_clocks(self, work: dict[str, float] | None, written: dict[str, Any] | None) -> None:
+    def resume_clocks(self, work: dict[str, float] | None, written: Written | None) -> None:
         """Measures from the savepoint that has just been loaded. Older savepoints lack either argument."""
         self.work.resume(work)
         if written is None:
             return
-        self.loss_name = written.get("loss_name", "")
-        self.had_finite_loss = written.get("had_finite_loss", False)
-        log = self._files.find_log(written["log"])
+        self.loss_name = written.loss_name
+        self.had_finite_loss = written.had_finite_loss
+        log = self._files.find_log(written.log)
         if work is None:  # only a job's first rank stores its clock there
-            self.work.resume({"seconds": written.get("seconds", 0)})
-        self.loaded_attempts = written.get("attempts")
+            self.work.resume({"seconds": written.seconds})
+        self.loaded_attempts = written.attempts
         self.loaded_work = self.saved_work = self.work.seconds
         self.unsaved.restart(log, self.work.seconds)
-        self.unsaved.resume(written.get("delays", [0, 0]))
+        self.unsaved.resume(written.delays)
         if log is not None:
             with self._files.unobserved():
                 unsaved_time.remove_marks(log)
@@ -517,11 +521,11 @@ class Execution:
         self.inexact = obstacle
         if self._written:
             self._files.start_log(self._written, open_files.saved or {}, not obstacle, self.point, is_successor)
-            self._last_log = self._written["log"]
+            self._last_log = self._written.log
         if obstacle:
             return {snapshot: True}
         if self._written:
-            self.unsaved.restart(self._files.find_log(self._written["log"]), self.work.seconds)
+            self.unsaved.restart(self._files.find_log(self._written.log), self.work.seconds)
         if not self.has_progressed:  # it may have continued from one
             self._stored = self.where, self.time
         self._has_lost_last = False
