@@ -138,7 +138,7 @@ AUTOSAVE_PARTS = """
     files/views files/imports frames records walk sandbox checking/reach checking/rehearsal checking/witness
     checking saving/timeline saving/timing saving/stopping saving/workers saving/gaps saving saving/status
     continuing/comparing continuing/corrections continuing/merge continuing/settings continuing/first_start
-    continuing/setup continuing/forking continuing/legacy continuing continuing/rebuild .
+    continuing/following continuing/setup continuing/forking continuing/legacy continuing continuing/rebuild .
 """
 SCRIPT_PARTS = """
     common exchange back recovery ranks steps results running stepping supervision drill children front_ends .

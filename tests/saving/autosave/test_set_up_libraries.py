@@ -20,13 +20,13 @@ from reitos.autosave.sandbox import devices
 from reitos.autosave.continuing.setup import pair
 from reitos.autosave.continuing.setup.job import Job, Side
 from reitos.autosave.continuing.setup.program import ScriptProgram, SetUpFailed
-from reitos.autosave.continuing.setup.route import Route, Step
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.state.process import ambient
 from reitos.wording.losses import code_of
 
 text = sys.argv[1] + "\\nfor _ in range(1): pass"
 loop = len(ast.parse(text).body)
-route = Route([Step("<module>", "", ("next item", loop))], loop)
+route = [RouteStep("<module>", ("next item", loop), is_cut=True)]
 sides = [Side(ScriptProgram(os.path.abspath("train.py"), text, ["train.py", word]), route) for word in "12"]
 try:
     work = Job(*sides, sys.path, sys.argv[2:], [devices.TYPICAL_GPU], RunOutputs({}, [], []))

@@ -117,6 +117,16 @@ def progress_of(iterator: Any) -> int | None:
     return None
 
 
+def skip_to(iterator: Any, saved: int) -> bool:
+    """Makes the item that was running at progress `saved` the next one. Returns False if that is impossible."""
+    progress = progress_of(iterator)
+    if progress is None or progress >= saved:
+        return False
+    count = saved - progress - 1
+    next(itertools.islice(iterator, count, count), None)
+    return True
+
+
 def _older_values(loop: RunningLoop, frames: list[SavedFrame]) -> list[Any]:
     """Returns the values of the variables around a loop, except those that each iteration assigns afresh."""
     fresh = set(edits.bindings(loop.node)) - liveness.live_variables([loop.node])

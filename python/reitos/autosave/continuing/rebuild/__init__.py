@@ -9,13 +9,13 @@ unsaveable object as a *gap* (state/objects/gaps.py). To continue, attempt.py ta
 that read, pair and load objects are in autosave/walk.
 
 1. graph.py reads the savepoint as a graph of *nodes*, which only describe objects.
-2. The program runs from its first line, and route.py follows it to the savepoint's loops.
+2. The program runs from its first line, and following/ follows it to the savepoint's loops.
 3. At such a loop, pairing.py walks the nodes and the live objects from the same variables, and pairs them by
    path and type. pairs.py, arrays.py and protocols.py have the rule for each kind of object. If the set-up has
    not made all that is needed yet, the program runs on to the next loop.
 4. loading.py writes the saved contents into the paired objects, and builds those that the loop had created.
    process.py does the same for what lies outside the variables, and saving/workers for worker processes.
-5. frames.py writes the running frames. If the savepoint lies deeper, copies.py re-enters the rest.
+5. frames.py writes the running frames. If the savepoint lies deeper, following/copies.py re-enters the rest.
 6. The files return to the savepoint, and the witness checks the repeated steps.
 
 Nothing changes before step 4. After any failure, a script replaces its process and takes the next way

@@ -23,14 +23,14 @@ from reitos.autosave.clocks.downtime import Downtime
 from reitos.autosave.continuing import answers, file_guard, loader_replay, spared_work
 from reitos.autosave.continuing.continued_output import ContinuedOutput
 from reitos.autosave.continuing.corrections.corrections import Corrections
-from reitos.autosave.continuing.corrections.running_loops import progress_of
+from reitos.autosave.continuing.corrections.running_loops import TOP_LEVEL, progress_of, skip_to
 from reitos.autosave.continuing.first_start.outputs import FirstStart
-from reitos.autosave.continuing.rebuild import copies
+from reitos.autosave.continuing.following import copies
 from reitos.autosave.continuing.rebuild.changes import Changes
-from reitos.autosave.continuing.rebuild.follower import Follower
+from reitos.autosave.continuing.following.follower import Follower
 from reitos.autosave.continuing.rebuild.frames import Frames
 from reitos.autosave.continuing.rebuild.process import ProcessState
-from reitos.autosave.continuing.rebuild.route import Step
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.frames import displays, redirection
 from reitos.autosave.frames.call_stack import Level
@@ -65,14 +65,15 @@ from reitos.wording.messages import message, reason_of
 POLL_S = 2
 
 
-def _read_steps(frames: dict[str, Any]) -> list[Step]:
+def _read_steps(frames: dict[str, Any]) -> list[RouteStep]:
     """Returns the route of a position that was read as an outline."""
-    steps = [Step(top["point"], top["stack"], may_reenter=top is frames["top_levels"][-1])
+    steps = [RouteStep(TOP_LEVEL, top["point"], stack=top["stack"], may_reenter=top is frames["top_levels"][-1])
              for top in frames["top_levels"]]
     for saved in frames["functions"]:
         code = loading.build(saved["function"].args[0], {})
         body = definitions.from_text(code, saved["text"]).body
-        steps.append(Step(saved["point"], saved["stack"], code, saved["text"], body))
+        steps.append(RouteStep(code.co_name, saved["point"], saved["text"], body, saved["stack"], code,
+                               may_reenter=True))
     steps[-1].is_last = True
     for step in steps[:frames.get("reached", 0)]:
         step.may_reenter = False
@@ -102,7 +103,7 @@ class Attempt:
         # Set by begin().
         self._running: SavedCell  # only its PLAIN_FIELDS
         self._shapes: list[int] = []  # of the top levels that are not compiled yet
-        self._steps: list[Step] = []
+        self._steps: list[RouteStep] = []
         self._notes: list[str] = []
         self._follower: Follower
         self._outputs: FirstStart
@@ -229,8 +230,17 @@ class Attempt:
             self._cell.rebuilding.fail(message("real-set-up-failed", why=why))
         self._cell.rebuilding.fail(message("rebuild-failed", why=why))
 
-    def find_progress(self, step: Step, loop: ast.For) -> int | None:
-        saved = step.saved_iterator(loop)
+    def on_other_route(self, why: str) -> NoReturn:
+        """Ends the set-up at once, so that it cannot turn into a whole training without savepoints."""
+        self.give_up(why)
+
+    def pass_loop(self, step: RouteStep, loop: ast.For, iterator: Any) -> None:
+        saved = self._find_progress(step.saved_iterator(loop))
+        if saved is not None:
+            skip_to(iterator, saved)
+
+    def _find_progress(self, saved: Any) -> int | None:
+        """Returns progress_of() for the node of a saved iterator."""
         if not isinstance(saved, graph.Call):
             return None
         function = loading.build(saved.function, {})

@@ -18,7 +18,7 @@ from reitos.autosave.continuing.corrections import frames
 from reitos.autosave.continuing.corrections.corrections import Corrections
 from reitos.autosave.continuing.corrections.revision import qualified_name
 from reitos.autosave.continuing.corrections.suspended import LoadAgain
-from reitos.autosave.continuing.rebuild.route import Step
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.frames.call_stack import is_library
 from reitos.autosave.frames.position import Position
@@ -39,7 +39,7 @@ def _functions_in(code: types.CodeType) -> Iterator[types.CodeType]:
             yield from _functions_in(inner)
 
 
-def _relocate_function(step: Step) -> Step:
+def _relocate_function(step: RouteStep) -> RouteStep:
     """Returns the step in its function's present code. Raises NotResumable."""
     old = step.code
     assert old is not None
@@ -79,7 +79,7 @@ class Changes:
             note = message("workers-keep-values")
             plan.add(Change(Kind.SETTING, "workers", Verdict.CONFIRM, note=note, notice=note))
 
-    def relocate(self, steps: list[Step]) -> list[Step]:
+    def relocate(self, steps: list[RouteStep]) -> list[RouteStep]:
         """Returns the savepoint's route through the present code. Raises NotResumable."""
         top, *functions = steps
         old = Body(ast.parse(self._corrections.saved_source).body)

@@ -2,14 +2,11 @@ module_files = files(
   '__init__.py',
   'attempt.py',
   'changes.py',
-  'copies.py',
   'environment.py',
-  'follower.py',
   'frames.py',
   'notebook.py',
   'notebook_way.py',
   'process.py',
-  'route.py',
   'running_blocks.py',
 )
 foreach f : module_files

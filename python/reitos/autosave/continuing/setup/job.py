@@ -10,7 +10,7 @@ from typing import Any
 from reitos.autosave.continuing.first_start.first_view import RunOutputs
 from reitos.autosave.continuing.setup.noise import Readings
 from reitos.autosave.continuing.setup.program import Program
-from reitos.autosave.continuing.setup.route import Route
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.sandbox.devices import Gpu
 
@@ -26,7 +26,7 @@ class Side:
     """One run of the pair. It sees `inputs` in place of the present ones."""
 
     program: Program
-    route: Route
+    route: list[RouteStep]
     inputs: ChangedInputs = field(default_factory=ChangedInputs)
     image: list[int] = field(default_factory=list)  # the descriptors of a cell program's version
 

@@ -35,10 +35,10 @@ from reitos.autosave.continuing.setup import (
     library_options,
     option_statements,
     pair,
-    route,
 )
 from reitos.autosave.continuing.setup.effects import NAME
 from reitos.autosave.continuing.setup.job import Job, Outcome, Side
+from reitos.autosave.continuing.setup.loop_stop import find_route
 from reitos.autosave.continuing.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
 from reitos.autosave.continuing.setup.real_run import RealRun
 from reitos.autosave.files.inputs.changed import ChangedInputs
@@ -136,8 +136,8 @@ class SetUp:
         old = running_loops.frames_of(corrections.saved_position, corrections.saved_source, host)
         new = running_loops.frames_of(corrections.position, corrections.source, host)
         outer = running_loops.outer_progress(old)
-        self._work = self._make_job(Side(control, route.find(old, outer), self._saved_inputs()),
-                                    Side(edited, route.find(new, outer)))
+        self._work = self._make_job(Side(control, find_route(old, outer), self._saved_inputs()),
+                                    Side(edited, find_route(new, outer)))
         self._outer_loops = running_loops.loops_of(new)[:len(outer)]
         self._saved = self._saved_scopes(new, len(outer))
         if _may_lack_input(self._inputs):

@@ -1,4 +1,4 @@
-"""Runs a script or cells in a scratch process, with their top-level code compiled by a Follower."""
+"""Runs a script or cells in a scratch process, with their top-level code compiled by a LoopStop."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import sys
 from typing import Any
 
 from reitos import random_generators
-from reitos.autosave.continuing.setup.follower import Follower
+from reitos.autosave.continuing.setup.loop_stop import LoopStop
 from reitos.autosave.continuing.setup.program import CellProgram, ScriptProgram
 from reitos.patches.patching import Patch
 from reitos.resources import known_keys
@@ -28,12 +28,12 @@ SHELL = Patch("shell.system, run_line_magic, run_cell_magic, safe_execfile",
               "Only while a set-up runs again: skips commands, and follows the code under %%time and %run.")
 
 
-def _run_file(text: str, path: str, namespace: dict[str, Any], follower: Follower) -> None:
+def _run_file(text: str, path: str, namespace: dict[str, Any], follower: LoopStop) -> None:
     linecache.cache[path] = len(text), None, io.StringIO(text).readlines(), path
     exec(follower.compile(ast.parse(text, path), path), namespace)  # noqa: S102
 
 
-def run_script(program: ScriptProgram, follower: Follower) -> None:
+def run_script(program: ScriptProgram, follower: LoopStop) -> None:
     """Runs the script as this process's main module."""
     namespace = vars(sys.modules["__main__"])
     for name in [name for name in namespace if not name.startswith("__")]:
@@ -58,7 +58,7 @@ def run_script(program: ScriptProgram, follower: Follower) -> None:
 class CellRunner:
     """Loads `image` into the shell of a kernel that serves no requests, and runs cells there."""
 
-    def __init__(self, shell: Any, image: list[int], follower: Follower) -> None:
+    def __init__(self, shell: Any, image: list[int], follower: LoopStop) -> None:
         self._follower = follower
         self._shell = shell
         self._run_line_magic = shell.run_line_magic

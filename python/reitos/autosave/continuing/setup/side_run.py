@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 from reitos.autosave.continuing.comparing import differences, digests, kinds, outline, scopes
 from reitos.autosave.continuing.corrections import own_modules
 from reitos.autosave.continuing.setup import job, library_options, runners
-from reitos.autosave.continuing.setup.follower import Follower
+from reitos.autosave.continuing.setup.loop_stop import LoopStop
 from reitos.autosave.continuing.setup.job import Job, Outcome
 from reitos.autosave.continuing.setup.lone_rank import LoneRank
 from reitos.autosave.continuing.setup.noise import Noise
@@ -116,7 +116,7 @@ class SideRun:
                 os.environ[name] = value
         VARIABLES.observe(type(os.environ), "__getitem__",  # os.environb has the same class
                           before=lambda _, key: self._variables_read.add(os.fsdecode(key)))
-        follower = Follower(side.route, self._arrive, around.denials.trace)
+        follower = LoopStop(side.route, self._arrive, around.denials.trace)
         if isinstance(side.program, ScriptProgram):
             self._begin_process()
             self._begin_program()

@@ -17,8 +17,8 @@ from reitos.autosave.continuing.comparing import differences, outline, scopes
 from reitos.autosave.continuing.comparing.differences import Differences
 from reitos.autosave.continuing.corrections.running_loops import frame_of
 from reitos.autosave.continuing.settings import transplant
-from reitos.autosave.continuing.setup import route
-from reitos.autosave.continuing.setup.follower import Follower
+from reitos.autosave.continuing.following.route import RouteStep
+from reitos.autosave.continuing.setup import loop_stop
 from reitos.autosave.continuing.setup.program import SetUpFailed
 from reitos.autosave.frames.position import Position
 from reitos.autosave.planning.changes import ChangePlan
@@ -31,7 +31,7 @@ class _Arrived(BaseException):
     """Ends a set-up at its loop."""
 
 
-def _run_set_up(run: Callable[[], object], way: route.Route, namespace: dict[str, Any],
+def _run_set_up(run: Callable[[], object], way: list[RouteStep], namespace: dict[str, Any],
                 describe: Callable[[scopes.Scopes], Result]) -> Result:
     """Returns what `describe` makes of the objective's state at its loop."""
     results: list[Result] = []
@@ -41,29 +41,29 @@ def _run_set_up(run: Callable[[], object], way: route.Route, namespace: dict[str
         raise _Arrived
 
     states, tracer = random_generators.capture(), sys.gettrace()
-    follower = Follower(way, arrive, lambda *_: None)
-    follower.is_following = True
-    follower.trace()
+    follower = loop_stop.LoopStop(way, arrive, lambda *_: None)
+    follower.start()
     try:
         run()
     except _Arrived:
         return results[0]
     finally:
+        follower.stop()
         sys.settrace(tracer)
         for module, state in states.items():
             random_generators.GENERATORS[module].restore(state)
     raise NotResumable(message("set-up-missed-loop"))
 
 
-def find_route(frames: Position) -> route.Route:
+def find_route(frames: Position) -> list[RouteStep]:
     """Returns the calls that lead to the outermost loop of a savepoint."""
     try:
-        return route.find([frame_of(function) for function in frames["functions"]], [])
+        return loop_stop.find_route([frame_of(function) for function in frames["functions"]], [])
     except SetUpFailed as error:
         raise NotResumable(reason_of(error)) from error
 
 
-def compare(way: route.Route, namespace: dict[str, Any], run_parent: Callable[[], object],
+def compare(way: list[RouteStep], namespace: dict[str, Any], run_parent: Callable[[], object],
             run_fork: Callable[[], object]) -> Differences:
     """Returns how the fork's set-up differs from the parent's. Each function calls the objective."""
     reference = _run_set_up(run_parent, way, namespace, outline.record)

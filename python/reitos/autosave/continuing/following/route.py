@@ -42,16 +42,23 @@ def _list_missed(parent: ast.AST, child: ast.AST) -> list[ast.AST]:
 
 
 @dataclass
-class Step:
-    """One saved frame. `code` is None at the top level, whose `body` is known once that is compiled."""
+class RouteStep:
+    """One saved frame, which waits at `point`. At the top level, `body` is known once that is compiled."""
 
+    name: str  # of its code
     point: Point
-    stack: list[Any]  # its saved values, as nodes
-    code: types.CodeType | None = None
-    text: str = ""
+    text: str = ""  # of its function
     body: Body = field(default_factory=lambda: Body([]))
+
+    # Only for a rebuild.
+    stack: list[Any] = field(default_factory=list)  # its saved values, as nodes
+    code: types.CodeType | None = None  # None at the top level
     is_last: bool = False
-    may_reenter: bool = True  # all frames below it can be re-entered
+    may_reenter: bool = False  # all frames below it can be re-entered
+
+    # Only for a comparison (setup/loop_stop.py).
+    progress: dict[int, int] = field(default_factory=dict)  # of each outer loop, by its number
+    is_cut: bool = False  # `point` is a loop, before which the route ends
 
     @property
     def path(self) -> tuple[ast.AST, ...]:
@@ -59,7 +66,10 @@ class Step:
 
     @functools.cached_property
     def own_loop(self) -> ast.stmt | None:
-        """The loop at whose boundary the savepoint was taken, if it is in this frame."""
+        """The loop at whose boundary the savepoint was taken, or the route is cut, if it is in this frame."""
+        if self.is_cut:
+            assert isinstance(self.path[-1], ast.stmt)
+            return self.path[-1]
         kind, path = self.point[0], self.path
         is_in_while = kind == BEFORE and (isinstance(path[-2], ast.While) or isinstance(path[-1], ast.While))
         if self.is_last and (kind == NEXT_ITEM or is_in_while):

@@ -6,25 +6,26 @@ In the header of a `for` loop they report each instruction, which finds the mome
 and has given no item.
 
 The program has left the route if such a frame returns, comes to a line beyond the saved one or in another
-branch, or starts a second iteration of a loop that it was to pass. The set-up then ends at once, so that it
-cannot turn into a whole training without savepoints.
+branch, or starts a second iteration of a loop that it was to pass.
+
+There are two destinations. A rebuild (rebuild/attempt.py) loads the savepoint at a stop. A comparison of two
+set-ups (setup/loop_stop.py) only describes the program's objects there.
 """
 
 from __future__ import annotations
 
 import ast
 import inspect
-import itertools
 import os
 import sys
 import threading
 import types
 from collections.abc import Callable
-from typing import NoReturn, Protocol
+from typing import Any, Protocol
 
-from reitos.autosave.continuing.corrections.running_loops import progress_of
-from reitos.autosave.continuing.rebuild import copies
-from reitos.autosave.continuing.rebuild.route import Step
+from reitos.autosave.continuing.corrections.running_loops import TOP_LEVEL
+from reitos.autosave.continuing.following import copies
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode
 from reitos.autosave.frames.watcher import RETURN, Offsets, Watcher
@@ -41,24 +42,24 @@ class Destination(Protocol):
         `stop` is None at the savepoint's own boundary. Otherwise the last level is about to start it.
         """
 
-    def find_progress(self, step: Step, loop: ast.For) -> int | None:
-        """Returns progress_of() for the saved iterator of a loop."""
+    def pass_loop(self, step: RouteStep, loop: ast.For, iterator: Any) -> None:
+        """Skips the finished items of an outer loop that is about to start."""
 
-    def give_up(self, why: str) -> NoReturn:
-        """Ends the set-up."""
+    def on_other_route(self, why: str) -> None:
+        """The program has left the route, or cannot stop on it. If this returns, the following goes on."""
 
 
 class Visit:
     """A running frame on the route."""
 
-    def __init__(self, level: Level, step: Step) -> None:
+    def __init__(self, level: Level, step: RouteStep) -> None:
         self.level = level
         self.step = step
         self.ahead = list(step.stops)
         self.passed: list[ast.stmt] = []
         self.last_offset = -1
         self.can_reenter = reentry.entry_of(level.frame.f_code) is not None  # it runs a copy
-        self.has_begun = step.code is not None  # a notebook runs each top-level statement in a frame of its own
+        self.has_begun = step.name != TOP_LEVEL  # a notebook runs each of those statements in its own frame
 
 
 class _Watcher(Watcher):
@@ -71,15 +72,16 @@ class _Watcher(Watcher):
 class Follower:
     """For the main thread. The caller gives the steps of the top level their bodies."""
 
-    def __init__(self, steps: list[Step], code: CellCode, destination: Destination) -> None:
+    def __init__(self, steps: list[RouteStep], code: CellCode, destination: Destination) -> None:
         self._steps = steps
         self._code = code
         self._destination = destination
-        self._pid = os.getpid()
+        self._pid = 0  # of the traced process
         self._visits: list[Visit] = []
         self._uncopied = [step for step in steps if step.code is not None and step.reentries]
         self._watcher = _Watcher(self._on_call, self._on_offset)
         self._watcher.on_left = self._on_return
+        self._tracer: Any = self._watcher  # what _trace() installs
         self.copies = copies.Copies(self._on_reach)
         self._has_started = False
         self._is_deciding = False  # the destination is at work, and nothing is traced
@@ -89,25 +91,29 @@ class Follower:
         """Starts to trace. Raises NotResumable."""
         if not self._watcher.can_start():
             raise NotResumable(message("being-traced"))
-        self._watcher.start()
+        self._pid = os.getpid()  # only now, because a comparison has replaced that function (setup/noise.py)
+        self._trace()
         self._has_started = True
         import_hooks.execution_observers.append(self._on_import)
 
+    def _trace(self) -> None:
+        self._watcher.start()
+
     def _on_import(self, is_starting: bool) -> None:
         """Pauses the tracing for an import, because it slows Python code down. For any thread."""
-        if is_starting and sys.gettrace() is self._watcher:
+        if is_starting and sys.gettrace() is self._tracer:
             self._importer = threading.get_ident()
             sys.settrace(None)
         elif not is_starting and self._importer == threading.get_ident():
             if os.getpid() == self._pid and sys.gettrace() is None:
-                self._watcher.start()
+                self._trace()
             self._importer = None
 
     def is_displaced(self) -> bool:
         """Returns whether the program has replaced or removed the trace function."""
         if self._is_deciding or self._importer is not None:
             return False
-        return self._has_started and sys.gettrace() is not self._watcher
+        return self._has_started and sys.gettrace() is not self._tracer
 
     def is_in_saved_call(self) -> bool:
         return bool(self._visits) and self._visits[-1].level.call() == self._visits[-1].step.point
@@ -123,31 +129,35 @@ class Follower:
         self._watcher.stop()
         self.copies.close(reentered)
 
-    def _leave_route(self, frame: types.FrameType) -> NoReturn:
+    def _leave_route(self, frame: types.FrameType) -> None:
         place = f"{os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno}"
-        self._destination.give_up(message("rebuild-other-route", place=place))
+        self._destination.on_other_route(message("rebuild-other-route", place=place))
 
     # ---- frames ----
+
+    def _next_step(self) -> RouteStep | None:
+        """Returns the step that a frame may be if it starts now."""
+        if len(self._visits) == len(self._steps) or (self._visits and not self.is_in_saved_call()):
+            return None
+        return self._steps[len(self._visits)]
 
     def _on_call(self, frame: types.FrameType) -> None:
         visits, code = self._visits, frame.f_code
         body = self._code.body_of(code)
         if body is not None and body is self._code.root:
             visits.clear()
-        elif not visits or len(visits) == len(self._steps):
+        step = self._next_step()
+        if step is None:
             return
-        step = self._steps[len(visits)]
-        if step.code is None and body is not step.body:
-            return
-        if step.code and (code.co_name != step.code.co_name or frame.f_back is not visits[-1].level.frame):
-            return
-        if visits and not self.is_in_saved_call():
-            return
-        if step.code is None:
+        if step.name == TOP_LEVEL:
+            if body is not step.body:
+                return
             level = Level(frame, self._code.map_of(code), None)
-        elif reentry.entry_of(code) or copies.has_source(code, step):
+        elif code.co_name == step.name and (reentry.entry_of(code) or copies.has_source(code, step)):
             definition, code_map = frame_reader.source_of(code)
             level = Level(frame, code_map, definition)
+            if step.code is None:  # a comparison's route comes without syntax
+                step.body = code_map.body
         else:
             return
         visits.append(Visit(level, step))
@@ -166,7 +176,9 @@ class Follower:
             self._uncopied = [each for each in self._uncopied if each is not step]
 
     def _on_return(self, frame: types.FrameType) -> None:
-        if self._visits and self._visits[-1].level.frame is frame and self._visits[-1].has_begun:
+        if not self._visits or self._visits[-1].level.frame is not frame:
+            return
+        if self._visits.pop().has_begun:
             self._leave_route(frame)
 
     def _on_offset(self, frame: types.FrameType) -> None:
@@ -184,19 +196,24 @@ class Follower:
         if not visit.ahead:
             return
         stop = visit.ahead[0]
-        if boundary and step.is_stop(boundary, stop):
+        if step.is_cut and stop is step.own_loop and isinstance(stop, ast.While):
+            if stop.lineno <= line <= stop.body[0].lineno:  # its boundary would be after the first test
+                self._offer(None)
+        elif boundary and step.is_stop(boundary, stop):
             self._enter_loop(visit, stop)
         elif isinstance(stop, ast.For) and stop.lineno <= line <= (stop.iter.end_lineno or 0):
             if not frame.f_trace_opcodes:
                 frame.f_trace_opcodes = True
-                self._watcher.start()  # Python 3.12 reads the flag only here
+                self._trace()  # Python 3.12 reads the flag only here
         elif not isinstance(stop, (ast.For, ast.While)) and line == stop.lineno and not visit.can_reenter:
-            self._destination.give_up(message("rebuild-in-comprehension", line=line))
+            self._destination.on_other_route(message("rebuild-in-comprehension", line=line))
 
     # ---- stops ----
 
     def _is_last(self, visit: Visit) -> bool:
         stop = visit.ahead[0]
+        if self._steps[-1].is_cut:
+            return stop is visit.step.own_loop
         if not isinstance(stop, (ast.For, ast.While)):  # a comprehension cannot be passed
             return True
         return len(visit.ahead) == 1 and not any(step.stops for step in self._steps[len(self._visits):])
@@ -212,7 +229,7 @@ class Follower:
                 return True
         finally:
             self._is_deciding = False
-        self._watcher.start()
+        self._trace()
         return False
 
     def _on_reach(self, frame: types.FrameType, number: int) -> bool:
@@ -233,6 +250,4 @@ class Follower:
         visit.passed.append(visit.ahead.pop(0))
         if isinstance(loop, ast.For):
             iterator = frame_reader.Stack(frame, visit.level.map.body, (NEXT_ITEM, number_of(loop))).values[-1]
-            saved, present = self._destination.find_progress(visit.step, loop), progress_of(iterator)
-            if saved is not None and present is not None and saved > present:
-                next(itertools.islice(iterator, saved - present - 1, saved - present - 1), None)
+            self._destination.pass_loop(visit.step, loop, iterator)

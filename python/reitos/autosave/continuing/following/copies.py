@@ -22,7 +22,7 @@ import sys
 import types
 from collections.abc import Callable
 
-from reitos.autosave.continuing.rebuild.route import Step
+from reitos.autosave.continuing.following.route import RouteStep
 from reitos.state.frames import NotResumable, comprehensions, definitions
 from reitos.state.frames.code_map import CodeMap
 from reitos.state.frames.definitions import Definition
@@ -50,7 +50,7 @@ class SetUpEntry(Entry):
         self._on_reach = None
 
 
-def add_branches(step: Step, body: Body, entry: str) -> list[ast.stmt]:
+def add_branches(step: RouteStep, body: Body, entry: str) -> list[ast.stmt]:
     """Returns the statements of `body`, which is the step's, with a second branch at each of its re-entries."""
     numbers = set(map(number_of, step.reentries))
 
@@ -77,7 +77,7 @@ def add_branches(step: Step, body: Body, entry: str) -> list[ast.stmt]:
 class SetUpCopy(FunctionCopy):
     """A function with all its statements, and the branches."""
 
-    def __init__(self, definition: Definition, step: Step) -> None:
+    def __init__(self, definition: Definition, step: RouteStep) -> None:
         self.definition = definition
         self.point = step.point
         self._statements = [clone(statement) for statement in add_branches(step, definition.body, ENTRY)]
@@ -94,9 +94,9 @@ class SetUpCopy(FunctionCopy):
         return comprehensions.replace_strings(self._code, lambda text: {ENTRY: entry}.get(text, text))
 
 
-def has_source(code: types.CodeType, step: Step) -> bool:
+def has_source(code: types.CodeType, step: RouteStep) -> bool:
     """Returns whether the code is that of the step's function."""
-    if step.code is None or code.co_name != step.code.co_name:
+    if code.co_name != step.name:
         return False
     try:
         return definitions.find(code).text.strip() == step.text.strip()
@@ -116,7 +116,7 @@ class Copies:
         self.entries.append(SetUpEntry(self._on_reach))
         return self.entries[-1]
 
-    def install(self, step: Step) -> bool:
+    def install(self, step: RouteStep) -> bool:
         """Gives the step's function its copy. Returns False if the program has not defined it yet."""
         assert step.code is not None
         name = step.code.co_name

@@ -1,0 +1,10 @@
+module_files = files(
+  '__init__.py',
+  'copies.py',
+  'follower.py',
+  'route.py',
+)
+foreach f : module_files
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
+endforeach
+install_data(module_files, install_dir: package_dir / 'autosave/continuing/following')
