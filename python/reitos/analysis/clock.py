@@ -12,10 +12,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import CodeType
 
+from reitos.analysis.clock_functions import DATE_METHODS, EPOCH_FUNCTIONS
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS, TEXT_MAX
 
-EPOCH_FUNCTIONS = {"time", "time_ns"}
-DATE_METHODS = {"now", "utcnow"}
 TEXT_FUNCTIONS = {"ctime", "asctime", "localtime", "gmtime"}  # of the present, if they get no argument
 LISTS_VARIABLES, LISTS_ATTRIBUTES = {"globals", "locals", "eval", "exec"}, {"vars", "__dict__"}
 PRESENT_TEXTS = {"now", "today"}

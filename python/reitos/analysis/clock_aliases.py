@@ -8,7 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import date
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 
-from reitos.analysis.clock import DATE, DATE_METHODS, EPOCH, ClockUse, Readings
+from reitos.analysis.clock import DATE, EPOCH, ClockUse, Readings
+from reitos.analysis.clock_functions import DATE_METHODS
 
 Namespace = Mapping[str, object]
 
@@ -20,7 +21,7 @@ def clock_kind(value: object) -> str | None:
         return EPOCH
     if type(value) is BuiltinFunctionType or type(value) is MethodType:
         owner = value.__self__
-        if isinstance(owner, type) and issubclass(owner, date) and value.__name__ in (*DATE_METHODS, "today"):
+        if isinstance(owner, type) and issubclass(owner, date) and value.__name__ in DATE_METHODS:
             return DATE
     return None
 

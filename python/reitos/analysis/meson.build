@@ -3,6 +3,7 @@ analysis_files = files(
   'cell.py',
   'clock.py',
   'clock_aliases.py',
+  'clock_functions.py',
   'code.py',
   'mentions.py',
   'names.py',

@@ -95,7 +95,7 @@ with socket.socket(type=socket.SOCK_DGRAM) as line:
     line.sendto(b"started", ("127.0.0.1", int(sys.argv[1])))
 del line, log
 noise = [time.time(), time.perf_counter(), uuid.uuid4().hex, random.random(), random.Random().random(),
-         os.getpid(), tempfile.mktemp(), list({"a", "b", "c", "d"})]
+         time.thread_time(), os.getpid(), tempfile.mktemp(), list({"a", "b", "c", "d"})]
 batches = Batches(64)
 """
 

@@ -107,6 +107,7 @@ STARTING_OVER = {
     "new folders": versions(N, f"{LOOP}    os.makedirs(f'saved/epoch{{e}}', exist_ok=True)"),
     "deep expression": versions(N, f"{LOOP}    w += {'+'.join('1' * 200)}"),
     "clock that is not marked": versions(N, f"t = time.monotonic()\n{LOOP}del t"),
+    "clock of the thread": versions(N, f"t = time.thread_time()\n{LOOP}del t"),
 }
 
 # An installed library, whose code is not analyzed.

@@ -17,7 +17,7 @@ import enum
 from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass, field
 
-from reitos.autosave.clocks.moments import Clock
+from reitos.analysis.clock_functions import Clock
 
 USER = ""  # the package of the user's own code
 ROUNDS = 4  # see Flow.solve()

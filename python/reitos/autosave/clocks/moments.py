@@ -1,8 +1,8 @@
 """The clocks that a savepoint records, and how a reading of one moves to a later moment.
 
 A *reading* is a value that a clock returned, such as that of time.time(). A *base* is the system clock behind
-one or more such functions, and a *moment* has the values of all bases at one instant. A reading from 10 s
-before the saved moment moves to 10 s before the present one.
+one or more such functions (analysis/clock_functions.py), and a *moment* has the values of all bases at one
+instant. A reading from 10 s before the saved moment moves to 10 s before the present one.
 """
 
 from __future__ import annotations
@@ -10,61 +10,15 @@ from __future__ import annotations
 import datetime
 import math
 import time
-import types
-from typing import Any, NamedTuple
+from typing import Any
 
+from reitos.analysis.clock_functions import LOCAL, MONOTONIC, PROCESS, SECOND, THREAD, WALL, Clock
 from reitos.state.common.reflection import class_name, is_a
 
 Moment = dict[str, int]  # nanoseconds, by the base of a clock. Savepoints store it.
 
-WALL = "wall"
-LOCAL = "local"  # the wall clock plus the offset of the time zone
-MONOTONIC = "monotonic"
-PROCESS = "process"
-THREAD = "thread"
-SECOND = 10 ** 9
 WALL_UNITS = SECOND, 10 ** 6, 10 ** 3, 1
 NEAR_NS = 366 * 86400 * SECOND  # a value that is further from the savepoint is no reading of the wall clock
-
-
-class Clock(NamedTuple):
-    name: str
-    base: str
-    unit: int = SECOND  # in nanoseconds
-
-    @property
-    def tells_date(self) -> bool:
-        return self.base in (WALL, LOCAL)
-
-
-# On Linux, perf_counter() is the monotonic clock.
-_BASES = {"time": WALL, "monotonic": MONOTONIC, "perf_counter": MONOTONIC, "process_time": PROCESS,
-          "thread_time": THREAD}
-_FUNCTIONS = {name + suffix: Clock(f"time.{name}{suffix}()", base, unit)
-              for name, base in _BASES.items() for suffix, unit in (("", SECOND), ("_ns", 1))}
-_METHODS = {name: Clock(f"datetime.{name}()", base)
-            for name, base in (("now", LOCAL), ("today", LOCAL), ("utcnow", WALL))}
-_DATE_PACKAGES = "arrow", "pendulum"
-
-
-def clock_of(function: object) -> Clock | None:
-    """Returns the clock that a function such as time.time reads, or None for any other object."""
-    if type(function) is not types.BuiltinFunctionType and type(function) is not types.MethodType:
-        return None
-    if function.__self__ is time:
-        return _FUNCTIONS.get(function.__name__)
-    return clock_in(function.__self__, getattr(function, "__name__", ""))
-
-
-def clock_in(owner: Any, attribute: str) -> Clock | None:
-    """Returns the clock that is this attribute of a class or module, or None."""
-    if owner is time:
-        return _FUNCTIONS.get(attribute)
-    if is_a(owner, type) and issubclass(owner, datetime.datetime):
-        return _METHODS.get(attribute)
-    if type(owner) is types.ModuleType and vars(owner).get("__name__") in _DATE_PACKAGES:
-        return _METHODS.get(attribute)
-    return None
 
 
 def now() -> Moment:

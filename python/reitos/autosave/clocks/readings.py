@@ -21,11 +21,12 @@ from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from reitos.analysis.clock_functions import Clock
 from reitos.autosave.clocks import moments
 from reitos.autosave.clocks.flow import USER, Flow, Kind, Node, Origins
 from reitos.autosave.clocks.holders import Holder, Search, fields_of, package_of, set_field
 from reitos.autosave.clocks.links import ANY_KEY, CLASS, ENTRY, HOLDER
-from reitos.autosave.clocks.moments import Clock, Moment
+from reitos.autosave.clocks.moments import Moment
 from reitos.state.common.reflection import MRO, class_name, is_a
 
 EXPIRY = re.compile(r"expir|ttl|token|(?<!re)lease|valid_until", re.I)  # somebody else's clock decides

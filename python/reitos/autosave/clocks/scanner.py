@@ -17,7 +17,7 @@ import sys
 import types
 from collections.abc import Hashable, Iterable, Iterator
 
-from reitos.autosave.clocks import moments
+from reitos.analysis.clock_functions import clock_in, clock_of
 from reitos.autosave.clocks.flow import USER, Kind, Limit, Node
 from reitos.autosave.clocks.limits import is_zero, last_name, may_limit_work
 from reitos.autosave.clocks.links import ANY_KEY, CLASS, ENTRY, HOLDER, Call, Function, Links
@@ -347,9 +347,9 @@ class Scanner:
         """Returns the node for a read of a variable or attribute, which may name a clock."""
         if last_name(node) == "inf":
             return self._node(Kind.BLANK)
-        clock = moments.clock_of(self._scope.object_of(node, self._namespace))
+        clock = clock_of(self._scope.object_of(node, self._namespace))
         if isinstance(node, ast.Attribute):
-            clock = clock or moments.clock_in(self._scope.object_of(node.value, self._namespace), node.attr)
+            clock = clock or clock_in(self._scope.object_of(node.value, self._namespace), node.attr)
         if clock is not None:
             function = self._node(Kind.VALUE)
             self._flow.clock_functions.append((function, clock))

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from reitos.analysis import parsing
+from reitos.analysis import clock_functions, parsing
 from reitos.autosave.clocks.flow import USER, Flow
 from reitos.autosave.clocks.holders import OUTSIDE, Holder, Search, package_of
 from reitos.autosave.clocks.links import Links
@@ -28,7 +28,7 @@ from reitos.state.common.reflection import MRO, class_name, is_a
 from reitos.state.common.user_code import own_modules
 from reitos.state.frames.liveness import live_variables
 
-MENTIONS_CLOCK = re.compile(r"\btime\.(time|monotonic|perf_counter|process_time|thread_time)|\.(utc)?now\b"
+MENTIONS_CLOCK = re.compile(rf"\btime\.({'|'.join(clock_functions.BASES)})|\.(utc)?now\b"
                             r"|\.today\(|\bdefault_timer\b|\bfrom time import|\bimport .*\btime as ")
 KEEPS_TIME = re.compile(r"Callback|Stop|Time|Budget|Deadline|Clock|tqdm")  # in the name of a library's class
 MAGICS_WITH_CODE = "time", "capture"

@@ -17,10 +17,10 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from reitos.analysis import parsing
+from reitos.analysis import clock_functions, parsing
 
-MEASURES = re.compile(r"(time|monotonic|perf_counter|process_time|thread_time|clock_gettime)(_ns)?|times|now"
-                      r"|utcnow|today|timestamp|timeit|default_timer|\w*elapsed\w*|\w*memory_\w+|mem_get_info"
+MEASURES = re.compile("|".join(clock_functions.NAMES) +
+                      r"|times|timestamp|timeit|\w*elapsed\w*|\w*memory_\w+|mem_get_info"
                       r"|getrusage|getloadavg|psutil|pynvml|nvml\w+|tracemalloc|gc|getrefcount|getsizeof"
                       r"|format_dict|qsize|st_[acm]time(_ns)?|get[acm]time")
 IDENTIFIERS = {"getpid", "getppid", "get_ident", "get_native_id", "fileno", "getsockname", "id", "uuid1",

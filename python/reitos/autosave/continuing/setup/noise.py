@@ -25,13 +25,13 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos import random_generators
+from reitos.analysis import clock_functions
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.state.common.user_code import is_users_frame
 
 Readings = dict[str, collections.deque[int]]  # nanoseconds, by clock and site
 
-CLOCKS = "time", "monotonic", "perf_counter", "process_time"
 READINGS_MAX = 100_000  # for one site
 INTERMEDIARIES = {__name__, "random", "secrets", "uuid", "tempfile"}  # the site is their caller
 SEED = 0x5E1705  # unlike those that programs choose, and fixed so that a plan is the same each time
@@ -107,7 +107,7 @@ class Noise:
         return hashlib.shake_128(self.salt + draw.encode()).digest(size)
 
     def install(self) -> None:
-        for clock in CLOCKS:
+        for clock in clock_functions.BASES:
             self._replace_clock(clock)
         _derive_dates()
         replace(os, "urandom", self._draw)

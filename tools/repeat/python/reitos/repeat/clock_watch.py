@@ -23,7 +23,8 @@ from datetime import datetime, timedelta, tzinfo
 from types import CodeType, FrameType
 from typing import Any
 
-from reitos.analysis.clock import DATE, EPOCH, EPOCH_FUNCTIONS, Readings
+from reitos.analysis.clock import DATE, EPOCH, Readings
+from reitos.analysis.clock_functions import EPOCH_FUNCTIONS
 from reitos.patches.patching import Patch
 
 OPERATORS = "add sub mul truediv floordiv mod divmod pow and or xor lshift rshift".split()

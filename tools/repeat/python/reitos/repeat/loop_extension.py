@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from reitos.analysis import clock_functions
 from reitos.audit import events
 from reitos.audit.cache import Json, digest
 from reitos.patches.patching import Patch
@@ -31,10 +32,7 @@ from reitos.repeat.variables import Variables
 MARK = "application/vnd.reitos.mark"  # RUN_STEPS_MARK in src/cli/runner/run_steps.h
 SECONDS_MIN = 1.0  # a quicker loop is not worth saving
 # Readings of these clocks are not marked (clock_watch.py), so a duration would include the time between runs.
-UNMARKED_CLOCKS = {
-    "perf_counter", "perf_counter_ns", "monotonic", "monotonic_ns", "process_time", "process_time_ns",
-    "default_timer", "clock_gettime", "now", "utcnow", "today",
-}
+UNMARKED_CLOCKS = clock_functions.NAMES - clock_functions.EPOCH_FUNCTIONS
 
 TREES = Patch("shell.transform_ast", "Under reitos repeat, saves and continues at the end of a cell's loop.")
 
