@@ -78,6 +78,13 @@ def case_training_goes_on_in_the_same_memory():
     assert all(map(torch.equal, saved["model"].parameters(), fresh["model"].parameters()))
 
 
+def case_every_weight_of_an_image_is_known():
+    weights = {"frozen": torch.nn.Parameter(torch.ones(2), requires_grad=False),
+               "plain": torch.ones(2, requires_grad=True)}
+    saved = graph.read(save({**weights, "data": torch.ones(2), "result": weights["plain"] * 2}), (), globals())
+    assert set(map(id, saved.parameters)) == {id(saved.variables[name]) for name in weights}
+
+
 def case_views_stay_views():
     def set_up():
         flat, table = torch.rand(6), np.random.rand(2, 3)

@@ -17,7 +17,7 @@ from reitos import _state
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.common.restored import Report, missing_of
-from reitos.state.objects import gaps, shared_memory, substitutes
+from reitos.state.objects import gaps, shared_memory, substitutes, weights
 from reitos.state.objects.load import Context
 
 ATOMS = frozenset({type(None), bool, int, float, complex, str, bytes})
@@ -114,7 +114,7 @@ class SavedState:
     named: dict[int, Any] = field(default_factory=dict)  # by id(): the real objects that were saved by name
     gaps: list[Gap] = field(default_factory=list)
     unfound: list[Gap] = field(default_factory=list)  # those of them that stand for a name
-    parameters: list[Make] = field(default_factory=list)  # the tensors that a model trains
+    parameters: list[Make] = field(default_factory=list)  # PyTorch's weights, some of them twice
     owners: dict[int, Node] = field(default_factory=dict)  # by id() of the buffer that stands in for a node
 
 
@@ -216,7 +216,7 @@ class _Reader:
         if tag == "instance":  # it only puts an object after its class, which the loader does anyway
             return args[1]
         node = Make(tag, args)
-        if tag == "tensor" and name_of(args[7])[1] == "Parameter":
+        if tag == "tensor" and weights.is_parameter_class(args[7]):
             self.saved.parameters.append(node)
         return node
 
@@ -229,6 +229,8 @@ class _Reader:
         elif tag == "suspended":
             for cell, content in state[3]:
                 cell.state = content
+        elif tag == "tensor" and state.get("requires_grad"):  # an image has this only for a leaf
+            self.saved.parameters.append(node)
         node.state = state
 
     def realize(self, value: Any) -> Any:

@@ -59,6 +59,7 @@ state_files = files(
   'substitutes.py',
   'temporary_folders.py',
   'text_files.py',
+  'weights.py',
   'workers.py',
 )
 foreach f : state_files

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from reitos.resources import gate
 from reitos.state.common.reflection import class_name, is_a, is_ndarray, lookup
-from reitos.state.objects import attributes
+from reitos.state.objects import attributes, weights
 from reitos.state.pytorch import cuda_random, device_barrier
 
 HOST_ELEMENTS = 512
@@ -41,7 +41,7 @@ FOREIGN_ARRAYS = {("jaxlib", "ArrayImpl"), ("tensorflow", "EagerTensor"), ("tens
 class Kind(enum.Enum):
     NUMBER = enum.auto()  # also an array with one element, and a list or dict of numbers
     ARRAY = enum.auto()
-    PARAMETER = enum.auto()  # a tensor that autograd trains
+    PARAMETER = enum.auto()  # a trainable weight (state/objects/weights.py)
     GENERATOR = enum.auto()
 
 
@@ -260,9 +260,11 @@ def classify(value: Any) -> Kind | None:
         return Kind.GENERATOR
     if (tensor := _plain_tensor(value)) is not None:
         with _without_modes(sys.modules["torch"]):
-            if value.requires_grad and value.is_leaf:
+            if weights.is_trainable(value):
                 return Kind.PARAMETER
             return Kind.ARRAY if tensor.numel() > 1 else Kind.NUMBER
+    if weights.is_keras_variable(value) and weights.is_trainable(value):
+        return Kind.PARAMETER
     if is_ndarray(value) or _library_of(value):  # not a memmap, which would read its file
         shape = tuple(value.shape)
         return Kind.NUMBER if shape in ((), (1,)) else Kind.ARRAY
@@ -271,6 +273,8 @@ def classify(value: Any) -> Kind | None:
 
 def take(value: Any) -> Fingerprint | None:
     """Returns the fingerprint of a value, or None if it has none. The caller has waited for the devices."""
+    if weights.is_keras_variable(value):
+        value = value._value  # the back end's array; None while fit() has passed it to JAX
     if (number := _as_number(value)) is not None:
         return _of_numbers([number], ())
     if _is_series(value):

@@ -17,6 +17,7 @@ from reitos.autosave.continuing.comparing import containers, digests, fields, ki
 from reitos.autosave.continuing.comparing.comparison import Comparison, Field, Pair
 from reitos.autosave.continuing.comparing.outline import Form, Node, Outline
 from reitos.autosave.continuing.comparing.scopes import Scopes
+from reitos.state.objects.weights import is_weight
 
 CODE_FIELDS = fields.SCOPE, fields.FIXED, fields.CELL, fields.DEFAULT  # only edited code adds or removes one
 WALKS_MAX = 4
@@ -207,7 +208,7 @@ class _PairingComparison(Comparison):
             return value
         if kinds.is_a(value, "keras.Variable"):
             return value.numpy()
-        if kinds.is_weight(value):
+        if is_weight(value):
             return value.detach()
         return containers.of(value).contents(value)
 

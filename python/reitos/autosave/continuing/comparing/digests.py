@@ -11,6 +11,7 @@ from typing import Any
 
 from reitos import random_generators
 from reitos.autosave.continuing.comparing import kinds
+from reitos.state.objects.weights import is_weight
 
 SIZE = 8  # bytes
 DEPTH_MAX = 6  # of the containers in one sample
@@ -50,7 +51,7 @@ def _sample_text(value: Any, depth: int, known: Known) -> str:
 
 
 def _compound_text(value: Any, depth: int, known: Known) -> str:
-    if not depth or callable(value) or kinds.is_weight(value):
+    if not depth or callable(value) or is_weight(value):
         raise NotData
     if isinstance(value, (list, tuple)):
         if kinds.SCALARS.issuperset(map(type, value)):

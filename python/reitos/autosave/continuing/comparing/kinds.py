@@ -14,6 +14,7 @@ from reitos.autosave.continuing.comparing import containers
 from reitos.state.common import reach, reflection
 from reitos.state.common.user_code import is_own
 from reitos.state.objects import field_rules
+from reitos.state.objects.weights import is_weight
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 SCALAR_IDS = frozenset(map(id, SCALARS))  # a metaclass may refuse to be hashed
@@ -89,13 +90,6 @@ def is_plain_key(key: Any) -> bool:
 
 def is_number(value: object) -> bool:
     return type(value) is not bool and reflection.is_a(value, (int, float))
-
-
-def is_weight(value: Any) -> bool:
-    """Returns whether the value is a tensor that training may update in place."""
-    if is_a(value, "torch.Parameter", "keras.Variable"):
-        return True
-    return is_a(value, "torch.Tensor") and bool(value.requires_grad and value.is_leaf)
 
 
 def holds_weights(value: object) -> bool:

@@ -13,6 +13,7 @@ from typing import Any
 from reitos.autosave.continuing.comparing import containers, digests, fields, kinds, pipeline_graphs
 from reitos.autosave.continuing.comparing.scopes import Scopes
 from reitos.state.common import reflection
+from reitos.state.objects.weights import is_weight
 
 NODES_MAX = 1_000_000
 SHORT_LIST = 8  # items; a longer list of like items counts as data
@@ -71,7 +72,7 @@ def _plain(value: Any, kind: str) -> Node:
 def _array(value: Any, kind: str) -> Node:
     if kinds.is_a(value, "torch.UninitializedTensorMixin"):
         return Node(Form.WEIGHT, "torch.nn.parameter.Parameter", "Parameter")
-    form = Form.WEIGHT if kinds.is_weight(value) else Form.DATA
+    form = Form.WEIGHT if is_weight(value) else Form.DATA
     shape = tuple(value.shape)
     node = Node(form, kind, f"{type(value).__name__}{list(shape)}", shape=shape)
     if kinds.is_a(value, *kinds.TABLES):

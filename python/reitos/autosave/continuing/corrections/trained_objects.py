@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos.analysis.names import codes, own_accesses
-from reitos.autosave.continuing.comparing import kinds
 from reitos.state.common import reach, user_code
+from reitos.state.objects.weights import is_weight
 
 OBJECTS_MAX = 20_000  # for each variable
 PARTS_MAX = 500  # of each object
@@ -41,7 +41,7 @@ def held_by(values: Iterable[object], follows_code: bool = False) -> dict[int, o
 
 
 def weights_among(objects: dict[int, object]) -> set[int]:
-    return {key for key, value in objects.items() if kinds.is_weight(value)}
+    return {key for key, value in objects.items() if is_weight(value)}
 
 
 def own_instances_among(objects: dict[int, object]) -> set[int]:

@@ -17,6 +17,7 @@ from reitos.autosave.continuing.comparing.fields import Place
 from reitos.autosave.continuing.comparing.scopes import Frame, Scopes
 from reitos.state.common import reach, reflection
 from reitos.state.common.reflection import ABSENT
+from reitos.state.objects.weights import is_weight
 from reitos.wording.messages import message
 
 LONG = 5000  # items; a longer container holds samples, and is not searched for loaders and iterators
@@ -89,7 +90,7 @@ class Write:
             before = self.place.get()
             self.place.set(self.value)
             return functools.partial(self.place.set, before)
-        before = None if kinds.is_weight(self.saved) else _contents(self.saved)
+        before = None if is_weight(self.saved) else _contents(self.saved)
         _fill(self.saved, self.value)
         return functools.partial(_fill, self.saved, before)
 
@@ -99,7 +100,7 @@ class Write:
         if kinds.is_a(self.saved, "keras.Variable"):
             found = self.saved.numpy()
             return bool((found == found.dtype.type(self.value)).all())
-        if kinds.is_weight(self.saved):
+        if is_weight(self.saved):
             return bool(self.saved.detach().equal(self.value.to(self.saved)))
         return bool(_contents(self.saved) == self.value)  # identical items are not compared
 
@@ -111,7 +112,7 @@ def _contents(container: Any) -> Any:
 def _fill(target: Any, contents: Any) -> None:
     if kinds.is_a(target, "keras.Variable"):
         target.assign(contents)
-    elif kinds.is_weight(target):
+    elif is_weight(target):
         target.data.copy_(contents)
     else:
         containers.of(target).fill(target, contents)
@@ -239,7 +240,7 @@ class Edit:
         with contextlib.ExitStack() as undo:
             for write in self.having(State.WRITE):
                 is_writable = write.is_in_place or write.place.is_writable()
-                if is_writable and write.value is not ABSENT and not kinds.is_weight(write.saved):
+                if is_writable and write.value is not ABSENT and not is_weight(write.saved):
                     undo.callback(write.perform())
             yield
 

@@ -18,6 +18,7 @@ from reitos.autosave.continuing.comparing.outline import SHORT_LIST, Form
 from reitos.autosave.continuing.settings import libraries, naming, resemblance, samples, splits
 from reitos.autosave.continuing.settings.edit import Edit, Remark, State, Write
 from reitos.autosave.continuing.settings.libraries import Role
+from reitos.state.objects.weights import is_weight
 from reitos.wording.messages import message
 
 GENERATORS = "random.Random", "numpy.Generator", "numpy.RandomState", "torch.Generator"
@@ -27,7 +28,7 @@ RESERVED_MAX = 4  # numbers before a vocabulary's first, such as that for paddin
 
 def _is_trained(edit: Edit, value: Any) -> bool:
     """Returns whether the value is a weight, or an array that the loop has changed without resizing it."""
-    if kinds.is_weight(value):
+    if is_weight(value):
         return True
     shape = edit.starts[id(value)][1].shape if id(value) in edit.starts else None
     if not shape or not edit.has_changed(value) or edit.describe(value).shape != shape:
@@ -42,7 +43,7 @@ def _is_resized(write: Write) -> bool:
 
 def _is_in_trained_object(edit: Edit, write: Write) -> bool:
     """Returns whether the field belongs to a model, and not to a data set within that model."""
-    if kinds.is_weight(write.saved):
+    if is_weight(write.saved):
         return True
     for place in reversed(write.place.chain()[2:]):  # the first two places are the scope and the variable
         if libraries.has_role(place.holder, Role.DATA_SET, Role.INPUT):

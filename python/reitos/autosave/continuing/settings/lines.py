@@ -22,6 +22,7 @@ from reitos.autosave.planning.changed_lines import HIDDEN, URL_SECRET
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
+from reitos.state.objects.weights import is_weight
 from reitos.state.process import credentials
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -75,7 +76,7 @@ def _topic(write: Write) -> tuple[object, ...]:
         return write.state, Form.WEIGHT, *write.notes
     if write.state is State.REFUSE:
         return write.state, *write.notes
-    if kinds.is_weight(write.place.holder):  # whole layers are frozen or thawed at once
+    if is_weight(write.place.holder):  # whole layers are frozen or thawed at once
         return write.state, write.field_name, new.text
     if type(old.value) is range and type(new.value) is range:
         return State.WRITE, repr(old.value.stop), repr(new.value.stop)

@@ -18,6 +18,7 @@ from reitos.autosave.continuing.settings.learned import GENERATORS
 from reitos.autosave.continuing.settings.libraries import Role
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
+from reitos.state.objects.weights import is_weight
 from reitos.wording.messages import message
 
 DATA_HOLDERS = Role.INPUT, Role.DATA_SET
@@ -186,7 +187,7 @@ def restrict(edit: Edit, settings: Edit | None = None) -> None:
     mutable = _objects_named(edit, mutated)
     learned = []
     for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE):
-        if kinds.is_weight(write.saved):
+        if is_weight(write.saved):
             continue
         if not _is_edited(write, written) or _is_inside(write, mutable):
             learned.append(write)

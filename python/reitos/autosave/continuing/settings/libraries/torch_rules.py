@@ -17,6 +17,7 @@ from reitos.autosave.continuing.settings.libraries import (
     torch_subsets,
 )
 from reitos.state.common.reflection import ABSENT
+from reitos.state.objects.weights import is_weight
 from reitos.wording.messages import message
 
 
@@ -24,7 +25,7 @@ def _place_tensors(edit: Edit) -> None:
     """Moves new tensors to the device of those that they replace. The set-up may have run without a GPU."""
     devices = {weight.device for weight in edit.instances("torch.Parameter") if weight.device.type != "cpu"}
     for write in edit.having(State.WRITE):
-        if write.is_in_place and kinds.is_weight(write.saved):
+        if write.is_in_place and is_weight(write.saved):
             continue
         if write.value is ABSENT:
             continue
