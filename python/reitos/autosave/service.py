@@ -73,7 +73,6 @@ CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose e
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
 _active: RunningCell | None = None
-optimizer_steps = 0  # that our hook has seen
 installed: Autosaver | None = None  # in a kernel
 child_programs: ChildPrograms | None = None  # set by the host
 
@@ -95,12 +94,11 @@ def _follow_call(call: resumable_calls.Call, frame: types.FrameType) -> Any:
 
 
 def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
-    global optimizer_steps
     compiler = getattr(sys.modules["torch"], "compiler", None)
     if getattr(compiler, "is_compiling", bool)():
         return
-    optimizer_steps += 1
     if _active is not None:
+        _active.witness.training.note_optimizer_step()
         _active.after_optimizer_step()
     ranks.pass_boundary()
 
@@ -122,7 +120,7 @@ def _step_hooks() -> dict[Any, Any] | None:
 
 
 def observe_optimizer_steps() -> None:
-    """Makes `optimizer_steps` count, once PyTorch is imported. For any thread."""
+    """Reports the steps of optimizers to the running cell, once PyTorch is imported. For any thread."""
     hooks = _step_hooks()
     if hooks is not None and not hooks:  # PyTorch cannot be in the middle of an empty table
         hooks[STEP_HOOK] = after_optimizer_step
@@ -396,7 +394,6 @@ class Autosaver:
         file_guard.poll_unsaved_time(cell)
         cell.durability.poll()
         cell.protection.poll()
-        cell.divergence.poll()
         cell.preemption.review()
         cell.review_pause_delay()
         cell.prepare_savepoint()

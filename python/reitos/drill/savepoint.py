@@ -3,8 +3,8 @@
 The normal path:
 
 1. While the run is in a loop, the timer's thread asks for ordinary savepoints, at growing distances.
-2. The first one that has a loss, or follows a step of an optimizer, is chosen. A run that shows neither gets a
-   bounded time in its loops, after which any savepoint is chosen.
+2. The first one after the run was seen to train is chosen (witness/training.py). A run that is not seen to
+   train gets a bounded time in its loops, after which any savepoint is chosen.
 3. The main thread waits until that savepoint is stored. No other is taken, because it would reset the witness.
 4. Once the witness has enough steps, the state is READY, and the host has the process killed.
 
@@ -63,14 +63,13 @@ class DrillSavepoint:
         self._cell = cell
         self._store = store
         self._is_leader = is_leader
-        self.expects_training = "loss" in cell.source.lower()
+        self.expects_training = False  # even if it has imported none of TRAINING_LIBRARIES
         self.waits_for_others: Callable[[], bool] = lambda: False  # their savepoints count, and not its own
         self.changed: Event[[]] = Event()  # describe() has a new answer; from either thread
         self.chosen: Event[[]] = Event()  # the main thread is still at the savepoint
         self.state = SEEKING
         self.obstacle = ""
         self.savepoint: dict[str, Any] | None = None
-        self._first_optimizer_steps = service.optimizer_steps
         self._polled_at = time.monotonic()
         self._looped_s = 0.0
         self._ask_after_s = FIRST_S  # in terms of `_looped_s`
@@ -101,10 +100,7 @@ class DrillSavepoint:
         self.state = state
         self.changed.emit()
 
-    # ---- what counts as training ----
-
-    def _has_optimizer_stepped(self) -> bool:
-        return service.optimizer_steps > self._first_optimizer_steps
+    # ---- waiting for the training ----
 
     def _patience_s(self) -> float:
         if self.expects_training or any(name in sys.modules for name in TRAINING_LIBRARIES):
@@ -112,7 +108,7 @@ class DrillSavepoint:
         return PATIENCE_S
 
     def _accepts_any_loop(self) -> bool:
-        return self._has_optimizer_stepped() or self._looped_s >= self._patience_s()
+        return self._cell.witness.training.has_trained or self._looped_s >= self._patience_s()
 
     # ---- the timer's thread ----
 
@@ -208,15 +204,13 @@ class DrillSavepoint:
             return
         execution = self._cell.execution
         assert execution.last_taken is not None
-        taken_at, progress = execution.last_taken
         now = time.monotonic()
         boundary_s = now - (self._asked_at or now)  # about one step
         pause_s = self._cell.schedule.last_cost
         self._asked_at = None
         self._ask_after_s = self._looped_s + max(FIRST_S, self._looped_s / 2, pause_s)
         self.obstacle = ""
-        is_training = "loss" in progress or self._has_optimizer_stepped()
-        if self._is_leader and not is_training and not self._accepts_any_loop():
+        if self._is_leader and not self._accepts_any_loop():
             self._enter(SEEKING)
             return
         self._cell.schedule.is_held = True
@@ -226,8 +220,9 @@ class DrillSavepoint:
             self.obstacle = reason_of(error)
             self._enter(IMPOSSIBLE)
             return
-        self.savepoint = {"where": str(execution.where), "in_training": is_training, "taken_at": taken_at,
-                          "stored_at": time.time(), "pause_s": pause_s, "bytes": size}
+        self.savepoint = {"where": str(execution.where), "in_training": self._cell.witness.training.has_trained,
+                          "taken_at": execution.last_taken[0], "stored_at": time.time(), "pause_s": pause_s,
+                          "bytes": size}
         self._choices += 1
         self._chosen_at = time.monotonic()
         self._first_step_s = STEPS_S + 3 * boundary_s

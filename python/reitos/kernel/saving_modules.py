@@ -46,7 +46,6 @@ NAMES = """
     state.process.replaced_code
     state.process.ties
     state.process.unseen
-    state.pytorch.finite_weights
     state.pytorch.loader_iterators
     state.pytorch.stream_pool
     state.restoring.creating_statement

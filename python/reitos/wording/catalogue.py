@@ -191,7 +191,7 @@ TEXTS = {
     "drill-several-jobs": "The command runs several distributed jobs at once.",
     "drill-started": "Drill: the kernel will be killed soon after an early savepoint. This cell then continues and pauses.",
     "drill-started-over": "After the kill, the script started from its first line.",
-    "drill-without-training": "No loss or optimizer step was seen, so the drill used the loop that was running.",
+    "drill-without-training": "No training was seen, so the drill used the loop that was running.",
     "drill-would-lose": "The kernel was not killed, because that would lose something: {losses}.",
     "dry-run-as-last-started": "A dry run does not start the command. It compares {program} with the arguments and variables that the command last gave it.",
     "dry-run-of-command": "A dry run does not start this command, which could change files, so the plan for {programs} is unknown. Without --dry-run, a program still stops before any doubtful change.",

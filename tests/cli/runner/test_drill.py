@@ -105,6 +105,25 @@ def test_program_with_a_gap_passes_by_rebuilding(cli):
     assert json.loads(done.out)["result"] == "verified" and "Running the set-up again" in done.err
 
 
+SCORES_FIRST = """
+import time, numpy
+weights = numpy.ones(4)
+for shard in range(25):
+    loss = float(weights.sum()) + shard
+    time.sleep(0.1)
+for step in range(10**9):
+    loss = float(weights.sum())
+    weights *= 0.999
+    time.sleep(0.02)
+"""
+
+
+def test_loop_with_a_loss_is_no_training_until_its_weights_change(cli):
+    (cli.work / "train.py").write_text(SCORES_FIRST)
+    savepoint = json.loads(drill(cli, *DRILL, "--json", rc=0).out)["savepoint"]
+    assert savepoint["in_training"] and "step" in savepoint["where"]
+
+
 def test_hidden_state_fails_the_drill(cli):
     write_script(cli, hidden=NATIVE_COUNTER)
     out = drill(cli, *DRILL, rc=1).out
@@ -117,8 +136,8 @@ def test_hidden_state_fails_the_drill(cli):
 @pytest.mark.extended
 def test_damage_is_not_saved_over_the_savepoint(cli):
     script = TRAIN.replace("SHARDS", "0").replace("HIDDEN", "0").replace("0.02", "0.4")
-    script = script.replace("weight = 0.0", "weight, pid = 0.0, os.getpid()")
-    script = script.replace("loss = 1 /", "loss = (1 if pid == os.getpid() else 1e6) /")
+    script = script.replace("weight = 0.0", "import numpy\nweight, pid = numpy.zeros(2), os.getpid()")
+    script = script.replace("loss = 1 / (1 + weight)", "weight += 1e6 * (pid != os.getpid()); loss = weight[0]")
     (cli.work / "train.py").write_text(script)
     report = json.loads(drill(cli, *DRILL, "--json", rc=1).out)
     assert (report["result"], report["run"]) == ("differs", "stopped")

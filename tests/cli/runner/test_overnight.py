@@ -405,8 +405,14 @@ def test_a_debugger_is_no_stall(cli):
     os.close(writer)
 
 
+def write_training(cli, loss):
+    """Its weights follow its loss, as they would follow a gradient."""
+    write_endless(cli, loss + "\n    weights += loss")
+    edit(cli, "step = 0", "import numpy\nstep, weights = 0, numpy.zeros(2)")
+
+
 def test_a_diverged_run_keeps_its_last_finite_savepoint(cli):
-    write_endless(cli, "float('nan') if os.path.exists(os.environ['HOME'] + '/nan') else 1 / step")
+    write_training(cli, "float('nan') if os.path.exists(os.environ['HOME'] + '/nan') else 1 / step")
     process = cli.start(*RUN)
     wait_until(lambda: read_all(cli.data) and len(show(cli)["savepoints"]) >= 3, "savepoints")
     (cli.home / "nan").touch()
@@ -422,9 +428,16 @@ def test_a_diverged_run_keeps_its_last_finite_savepoint(cli):
     process.terminate()
     finish(process, -signal.SIGTERM)
 
-    stopped = cli(*RUN, "--retry", "3", rc=1)
-    assert "The same command continues" not in stopped.err
-    back = shlex.split(stopped.err.rpartition("settings and run: ")[2])
+
+def test_retry_stops_a_diverged_run_and_says_how_to_go_back(cli):
+    write_training(cli, "float('nan') if os.path.exists(os.environ['HOME'] + '/nan') else 1 / step")
+    process = cli.start(*RUN, "--retry", "3")
+    wait_until(lambda: read_all(cli.data) and len(show(cli)["savepoints"]) >= 2, "savepoints")
+    (cli.home / "nan").touch()
+    err = finish(process, 1)[1]
+    assert "The same command continues" not in err
+    version = [each for each in show(cli)["savepoints"] if each["loss"]["value"] != "nan"][-1]["version"]
+    back = shlex.split(err.rpartition("settings and run: ")[2])
     assert back[:3] == ["reitos", "run", f"--from={version}"]
     (cli.home / "nan").unlink()
     (cli.home / "go").touch()
@@ -440,10 +453,12 @@ def test_a_loss_that_recovers_has_not_diverged(cli):
 
 
 TRAINING = """
-import os, time
+import numpy, os, time
 def train(rate):
+    weights = numpy.zeros(2)
     for step in range(80):
         loss = 1 / (step + 1) if step < 10 or rate < 1 else float("nan")
+        weights += loss
         time.sleep(0.05 if rate > 1 else 0.01)
 """
 HEALTHY = {
@@ -455,12 +470,20 @@ for step in range(90):
         loss = 1 / step
     time.sleep(0.05)
 """,
+    "only a name": """
+import numpy, time
+weights, data = numpy.zeros(2), numpy.array([1, numpy.nan])
+for step in range(90):
+    cost = 1.0 if step < 20 else float("nan")
+    weights += data[0]
+    time.sleep(0.04)
+""",
     "sweep": TRAINING + "for rate in 0.1, 10, 0.01:\n    train(rate)\n",
     "calls": TRAINING + "train(0.1)\ntrain(10)\n",
     "seeds": TRAINING + "for i in range(2):\n    train([10, 0.1][i])\n"}
 
 
-@pytest.mark.parametrize("kind", quick_and_extended(list(HEALTHY), ["warm-up", "sweep"]))
+@pytest.mark.parametrize("kind", quick_and_extended(list(HEALTHY), ["warm-up", "only a name", "sweep"]))
 def test_an_expected_nan_stops_nothing(cli, kind):
     (cli.work / "train.py").write_text(HEALTHY[kind] + "print('done')")
     cli.env["REITOS_STATE_AUTOSAVE"] = "0.1"
@@ -469,16 +492,18 @@ def test_an_expected_nan_stops_nothing(cli, kind):
 
 def test_a_training_diverges_whatever_its_counter_is_called(cli):
     (cli.work / "train.py").write_text("""
-import itertools, os, time
+import itertools, numpy, os, time
 def main():
+    weights = numpy.zeros(2)
     for t in itertools.count():
         loss = float("nan") if os.path.exists(os.environ["HOME"] + "/nan") else 1.0
+        weights += loss
         time.sleep(0.02)
 main()
 """)
     cli.env["REITOS_STATE_AUTOSAVE"] = "0.1"
     process = cli.start(*RUN, "--retry", "1")
-    await_status(cli.data, lambda status: status.get("loss"))
+    wait_until(lambda: read_all(cli.data) and len(show(cli)["savepoints"]) >= 2, "savepoints")
     (cli.home / "nan").touch()
     assert "Stopped the run, because loss has been nan" in finish(process, 1)[1]
 

@@ -39,6 +39,7 @@ CASES = [
     ("state.loss = 2.0; loss = print", ("loss", 2.0)),
     ("metrics['train/loss'] = 4.0", ("train/loss", 4.0)),
     ("loss = own = Own(1); i > 5 and own.loss", None),
+    ("loss = 1.0; error = 2.0; i > 5 and error.backward()", ("error", 2.0)),
     ("loss = 5.0; validate(); break", ("loss", 5.0)),
     ("loss = 6.0; measure(); break", ("loss", 6.0)),
 ]

@@ -274,6 +274,12 @@ def test_damage_stops_the_run_until_apply_overrules_that(cli):
     assert (result["state"], result["stopped"]) == ("differs", False)
 
 
+def test_value_that_is_only_named_like_a_loss_stops_nothing(cli):
+    source = program("cost = step / 100 + (9 if is_continued() else 1)", step=STEP.replace("loss", "spread"))
+    result = kill_and_continue(cli, source)
+    assert (result["state"], result["stopped"]) == ("differs", False)
+
+
 def test_damage_stops_an_accepted_plan_once(cli):
     source = program().replace("0.01 *", "RATE *").replace("class Layer", "RATE = 0.01\nclass Layer")
     (cli.work / "train.py").write_text(source)

@@ -1,9 +1,18 @@
-"""Finds the training loss at a savepoint, for the plot of a run's timeline, and at the run's end.
+"""Decides which value is the loss, for the plot of a run's timeline, the witness and the run's end.
 
-A library's trainer names its own. Otherwise the running code is searched, from the innermost function outwards,
-for a variable, attribute or key with a usual name. The first name that has a value stays for the whole run:
-Execution remembers it for the savepoints, and the witness compares the values of one name from step to step.
-Only values of known types are read, so none of the user's code runs.
+In this order, the loss is:
+
+1. What a library's trainer reports.
+2. What the running code differentiates, as in `error.backward()`, whatever it is called.
+3. A variable, attribute or key with a usual name. That is a guess, for code that differentiates out of sight,
+   as in `loss = train_step(batch)`.
+
+The last two are sought from the innermost function outwards. Because the answer may be a guess, it only labels
+a value. Whoever stops a run must have the weights confirm it (checking/witness/training.py).
+
+The first name that has a value stays for the whole run: Execution remembers it for the savepoints, and the
+witness compares the values of one name from step to step. Only values of known types are read, so none of the
+user's code runs. A hook on backward() would see more, but it would run in every step of every training.
 """
 
 from __future__ import annotations
@@ -35,6 +44,12 @@ NAME_MAX = 60
 class Candidate(NamedTuple):
     name: str
     variable: str  # it has the loss as an attribute or key, unless it is `name`
+    is_differentiated: bool = False
+
+    @property
+    def rank(self) -> int | None:
+        """A lower number for a likelier loss, and None for a value that is none."""
+        return -1 if self.is_differentiated else _rank(self.name)
 
 
 def _rank(name: str) -> int | None:
@@ -55,6 +70,8 @@ def _candidates(body: Body) -> list[Candidate]:
     found = []
     for node in walk_scope(body.root):
         match node:
+            case ast.Attribute(value=ast.Name(id=name), attr="backward"):
+                found.append(Candidate(name, name, is_differentiated=True))
             case ast.Name(id=name, ctx=ast.Store()) | ast.Attribute(value=ast.Name(id=name), attr="append"):
                 found.append(Candidate(name, name))
             case ast.Attribute(value=ast.Name(id=variable), attr=name):
@@ -64,7 +81,7 @@ def _candidates(body: Body) -> list[Candidate]:
     for node in ast.walk(body.root):
         if isinstance(node, ast.Global):
             found += [Candidate(name, name) for name in node.names]
-    named = [each for each in dict.fromkeys(found) if _rank(each.name) is not None]
+    named = [each for each in dict.fromkeys(found) if each.rank is not None]
     return sorted(named, key=lambda each: each.variable != each.name)
 
 
@@ -91,20 +108,21 @@ def _look_up(holder: Any, candidate: Candidate) -> object:
     return attributes.instance_dict(holder).get(candidate.name)
 
 
-def _of_trainer(level: Level) -> list[tuple[str, object]]:
+def _of_trainer(level: Level) -> list[tuple[Candidate, object]]:
     if level.definition is None:
         return []
     trainer = frame_reader.value_of(level.frame, "self")
     read = built_in.inherited(built_in.trainer_losses, type(trainer))
-    return list(read(trainer, progress.variables_of(level.frame)).items()) if read else []
+    reported = read(trainer, progress.variables_of(level.frame)) if read else {}
+    return [(Candidate(name, "self"), value) for name, value in reported.items()]
 
 
-def _of_code(level: Level) -> list[tuple[str, object]]:
+def _of_code(level: Level) -> list[tuple[Candidate, object]]:
     candidates = _candidates(level.map.body)
     if not candidates:
         return []
     partial = _partial_sums(level)
-    return [(each.name, _look_up(frame_reader.value_of(level.frame, each.variable), each)) for each in candidates
+    return [(each, _look_up(frame_reader.value_of(level.frame, each.variable), each)) for each in candidates
             if each.name not in partial and each.variable not in ambient.excluded]
 
 
@@ -130,11 +148,11 @@ def _is_evaluating(level: Level) -> bool:
     return any(re.search(EVALUATION, name) and "train" not in name for name in names)
 
 
-def _named_values(levels: list[Level]) -> list[tuple[str, object]]:
+def _named_values(levels: list[Level]) -> list[tuple[Candidate, object]]:
     """Returns what may be the loss, from the innermost level outwards."""
     if of_trainers := [each for level in reversed(levels) for each in _of_trainer(level)]:
         return of_trainers
-    found: list[tuple[str, object]] = []
+    found: list[tuple[Candidate, object]] = []
     for level in levels:
         if _is_evaluating(level):
             break
@@ -149,18 +167,12 @@ def _describe(name: str, value: object) -> dict[str, Any] | None:
     return {"name": name, "value": number if math.isfinite(number) else str(number)}
 
 
-def find(levels: list[Level], chosen: str, must_be_fresh: bool = False) -> dict[str, Any] | None:
-    """Returns the field `loss` of a savepoint's record, or None. `chosen` is the name of the earlier ones.
-
-    With `must_be_fresh`, a trainer's log does not count, because it may be old.
-    """
-    if must_be_fresh and any(type(value) is list for level in levels for _, value in _of_trainer(level)):
-        return None
-    values = [(name, value) for name, value in _named_values(levels) if _rank(name) is not None]
-    for name, value in sorted(values, key=lambda each: _rank(each[0]) or 0):
-        if chosen and name != chosen:
+def find(levels: list[Level], chosen: str) -> dict[str, Any] | None:
+    """Returns the field `loss` of a savepoint's record, or None. `chosen` is the name of the earlier ones."""
+    for each, value in sorted(_named_values(levels), key=lambda pair: pair[0].rank or 0):
+        if each.rank is None or (chosen and each.name != chosen):
             continue
-        if found := _describe(name, value):
+        if found := _describe(each.name, value):
             return found
     return None
 

@@ -192,7 +192,7 @@ class RunningCell:
                                      lambda: self.resumption is not None, self.poll)
         self.witness = Witnessing(context, saver)
         self.pause.reached.subscribe(self.witness.mark_final)
-        self.divergence = Divergence(context)
+        self.divergence = Divergence(context, self.witness.training)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
@@ -596,7 +596,7 @@ class RunningCell:
             self._pass_without_ranks(self.ranks, levels[-1].frame)
             return
         self.interruption.before_save()
-        self.divergence.before_savepoint(self.execution.loss, levels)
+        self.divergence.before_savepoint()
         self.witness.approach(levels)
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save_at_loop(frames, levels, where)

@@ -62,7 +62,7 @@ class ProgramDrill:
                             has_ended=lambda: not self._publisher.is_active)
             return
         savepoint = DrillSavepoint(cell, self._keeper, is_leader=not run.ranks or run.ranks.job.rank == 0)
-        savepoint.expects_training |= _is_shell_command(self._origin)
+        savepoint.expects_training = _is_shell_command(self._origin)
         savepoint.waits_for_others = lambda: run.waits_for_ranks or bool(cell.protection.list_programs())
 
         def publish_savepoint() -> None:

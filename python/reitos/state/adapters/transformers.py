@@ -4,12 +4,12 @@ from __future__ import annotations
 from reitos.state.objects.field_rules import RECORDER, FieldRule
 
 import math
+import sys
 from typing import Any
 
 from reitos.state.common.reflection import class_name
 from reitos.state.objects import scalars
 from reitos.state.objects.built_in import BuiltIn
-from reitos.state.pytorch import finite_weights
 
 adapter = BuiltIn("transformers", tested="5.27", oldest="4.47")
 
@@ -32,9 +32,18 @@ def epoch_and_step(trainer: Any, variables: dict[str, Any]) -> dict[str, int] | 
 
 
 def _has_nan_weight(trainer: Any) -> bool:
-    """Reads one trained weight. A gradient that is NaN spreads to all of them."""
-    weight = finite_weights.first_element(getattr(trainer.optimizer, "param_groups", []))
-    return math.isnan(scalars.read(weight) or 0)
+    """Reads one trained number. A gradient that is NaN spreads to all of them."""
+    torch = sys.modules["torch"]
+    with torch._C.DisableTorchFunction(), torch._C._DisableTorchDispatch():
+        for group in getattr(trainer.optimizer, "param_groups", []):
+            for weight in group["params"]:
+                local = vars(weight).get("_local_tensor", weight)  # reading a whole sharded one is a collective
+                if type(local) not in (torch.Tensor, torch.nn.Parameter) or local.is_meta or local.is_sparse:
+                    continue
+                # A matrix may be an embedding with an unused row, and FSDP frees a storage between steps.
+                if local.dim() == 1 and local.numel() and local.untyped_storage().nbytes():
+                    return math.isnan(scalars.read(local.detach()[:1]) or 0)
+    return False
 
 
 @adapter.losses("transformers.trainer.Trainer")

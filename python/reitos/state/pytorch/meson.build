@@ -9,7 +9,6 @@ state_files = files(
   'digest_kernel.ptx',
   'displaced.py',
   'dlpack_capsules.py',
-  'finite_weights.py',
   'job_meeting.py',
   'launcher_calls.py',
   'launchers.py', 'lightning_signals.py',

@@ -25,7 +25,7 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from reitos.autosave.checking.witness import probes
+from reitos.autosave.checking.witness import probes, training
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint, take
 from reitos.autosave.checking.witness.steps import StepRecord, Witness
@@ -113,6 +113,7 @@ class Comparison:
         self.first_difference: Difference | None = None  # that counts, and is not close
         self.first_close: Difference | None = None
         self.has_evidence = False  # a value that the loop changes has been compared
+        self.have_weights_differed = False  # in any step, and by more than rounding
 
     def _note_changes(self, step: StepRecord) -> None:
         series = self._witness.series[step.series]
@@ -162,11 +163,15 @@ class Comparison:
         return [pair for pair in pairs if pair.old.is_on_device == pair.new.is_on_device]
 
     def add(self, old: StepRecord, new: StepRecord) -> None:
-        """Compares one repeated step, unless an earlier one has differed."""
+        """Compares one repeated step. Once a step has differed, only the weights are compared."""
+        pairs = self._pair_values(old, new)
+        weights = training.find_weights(self._witness.series[old.series].probes, old.values, old.loss)
+        self.have_weights_differed |= any(not _is_close(pair, self._uses_device) for pair in pairs
+                                          if pair.probe in weights)
         if self.first_difference:
             return
         found = []
-        for pair in self._pair_values(old, new):
+        for pair in pairs:
             if pair.old.digest != pair.new.digest:
                 found += [pair] * self._counts(pair, old)
             elif pair.probe in self._telling or pair.probe.role == LOSS:

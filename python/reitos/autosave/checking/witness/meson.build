@@ -9,6 +9,7 @@ module_files = files(
   'samples.py',
   'service.py',
   'steps.py',
+  'training.py',
   'verifier.py',
   'volatile.py',
 )

@@ -29,6 +29,7 @@ from reitos.autosave.checking.witness import observation, places, probes, steps
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Hop, Position, Route
 from reitos.autosave.checking.witness.steps import Series, StepRecord
+from reitos.autosave.checking.witness.training import Training
 from reitos.autosave.frames import call_stack, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
@@ -58,13 +59,14 @@ SEND_FIRST_S = 1
 class Recorder:
     """Of one savepoint. For the main thread, except _on_timer(). `folder` is that of its undo log."""
 
-    def __init__(self, context: CellContext, folder: str, store: WitnessStore | None,
+    def __init__(self, context: CellContext, folder: str, store: WitnessStore | None, training: Training,
                  is_thorough: Callable[[], bool]) -> None:
         """While is_thorough() is true, the first NEAR_STEPS are recorded whatever they cost."""
         self._context = context
         self._is_thorough = is_thorough
         self._folder = folder
         self._store = store
+        self._training = training
         self._pid = os.getpid()
         self._follower = Follower(context.code, context.host, self._on_pass, self._guarded)
         self._started = time.monotonic()
@@ -295,6 +297,7 @@ class Recorder:
         self._series.append(series)
         self._read.append(list(range(len(chosen))))
         self._append(steps.series_line(series))
+        self._training.observe(chosen, values, series.loss)
 
     def _record(self, index: int, levels: list[Level], passes: int | None, position: Position | None) -> None:
         if not self._await_devices():
@@ -305,6 +308,7 @@ class Recorder:
                               observation.read_values(levels, series.probes, self._read[index]),
                               self._read_loss(levels), observation.has_own_threads())
         self._append(steps.step_line(step, series))
+        self._training.observe(series.probes, step.values, step.loss)
         self._count += 1
         execution = self._context.execution
         execution.witnessed_steps = max(execution.witnessed_steps + 1, passes or 0)

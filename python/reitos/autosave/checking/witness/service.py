@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from reitos.autosave.checking.witness.training import Training
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verification import DIFFERS, PENDING, WORST_FIRST, Verification
@@ -32,6 +33,7 @@ class Witnessing:
         self._execution = context.execution
         self._saver = saver
         self.store = WitnessStore(saver)
+        self.training = Training()
         self.is_thorough = False  # a drill waits for the first steps, so they are recorded whatever they cost
         self.differed: Event[[Verification]] = Event()  # a subscriber may replace the process
         self._recorder: Recorder | None = None
@@ -72,7 +74,7 @@ class Witnessing:
         if places.is_polling(levels):
             return
         store = self.store if self._execution.files.is_mirrored else None
-        self._recorder = Recorder(self._context, folder, store, lambda: self.is_thorough)
+        self._recorder = Recorder(self._context, folder, store, self.training, lambda: self.is_thorough)
         self._recorder.start(levels)
 
     def mark_final(self) -> None:

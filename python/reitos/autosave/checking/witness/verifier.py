@@ -406,6 +406,8 @@ class Verifier:
     def _watch_loss(self, loss: float | None, levels: list[Level]) -> None:
         if not self._may_stop or not self._losses.shows_damage(loss):
             return
+        if not self._comparison.have_weights_differed:
+            return  # the value may only be named like a loss (training.py)
         assert loss is not None
         self._end()
         self._mark_stopped()

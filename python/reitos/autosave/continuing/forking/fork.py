@@ -216,7 +216,7 @@ class Fork:
         signatures = {path: without_log.signature(path) for path in files if not os.path.islink(path)}
         return Written(log, time.time_ns(), final=True, signatures=signatures, first=first,
                        removed=[self._moves.find(path) for path in saved.removed], seconds=saved.seconds,
-                       loss_name=saved.loss_name, had_finite_loss=saved.had_finite_loss)
+                       loss_name=saved.loss_name)
 
     @contextlib.contextmanager
     def creating(self, running: SavedCell, position: Position) -> Iterator[None]:

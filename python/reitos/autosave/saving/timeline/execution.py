@@ -299,7 +299,6 @@ class Execution:
         self._loss: dict[str, Any] | None = None  # at that boundary
         self.divergence: str | None = None  # a clause, for as long as its loss has diverged
         self.loss_name = ""  # the same for all its savepoints
-        self.had_finite_loss = False  # in any attempt
         self.last_taken: tuple[float, dict[str, Any]] | None = None  # the last exact one's time and progress
         self.origin: dict[str, object] | None = None  # what has started a script or a batch notebook
         self.read_last_line: Callable[[], str] = transcript.last_line if transcript else str
@@ -434,7 +433,6 @@ class Execution:
         written.delays = self.unsaved.capture()
         written.seconds = self.work.seconds
         written.loss_name = self.loss_name
-        written.had_finite_loss = self.had_finite_loss
         written.attempts = self.describe_attempts()
         return written
 
@@ -444,7 +442,6 @@ class Execution:
         if written is None:
             return
         self.loss_name = written.loss_name
-        self.had_finite_loss = written.had_finite_loss
         log = self._files.find_log(written.log)
         if work is None:  # only a job's first rank stores its clock there
             self.work.resume({"seconds": written.seconds})
