@@ -10,6 +10,7 @@ import run_status
 from cli import REPO, Cli
 from cuda_double import ML_PYTHON
 from long_cells import LongCellNotebook, install_cues, start_daemon
+from waiting import scaled
 
 RUN = "run", "train.py", "--resume"
 SETUP = """\
@@ -200,6 +201,23 @@ def test_generator_that_keras_draws_from_in_a_native_thread_does_not_count(cli):
     [packages] = REPO.glob("build/venv-tensorflow/lib/*/site-packages")
     cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{packages}")
     assert kill_and_continue(cli, KERAS_READ_AHEAD)["state"] == "verified"
+
+
+KERAS_NAN = """\
+import keras, numpy as np
+model = keras.Sequential([keras.Input((2,)), keras.layers.Dense(1)])
+model.compile("sgd", "mse")
+model.fit(np.full((400, 2), np.nan), np.ones(400), batch_size=1, epochs=10**6, verbose=0)
+"""
+
+
+@pytest.mark.extended
+def test_variables_of_keras_are_weights_that_confirm_a_divergence(cli):
+    [packages] = REPO.glob("build/venv-tensorflow/lib/*/site-packages")
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{packages}",
+                   REITOS_STATE_AUTOSAVE="0.5")
+    (cli.work / "train.py").write_text(KERAS_NAN)
+    assert "loss has been nan" in cli(*RUN, "--retry", "1", rc=1, timeout=scaled(150)).err
 
 
 BLOCKED_THREAD = """\
