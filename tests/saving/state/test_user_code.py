@@ -115,13 +115,13 @@ def test_checkout_is_users_code_but_no_own_module(tmp_path):
 def test_both_names_of_the_main_program(tmp_path, main):
     check(f"""
         from reitos.autosave.files import named_files
-        from reitos.autosave.walk import pairs
+        from reitos.state.common.reflection import is_library_class
         from reitos.state.common import reach
         open("table.csv", "w").close()
         scope = {{"__name__": {main!r}}}
         exec("class Model: cache = []\\ndef load(path='table.csv'): pass", scope)
         Model, load = scope["Model"], scope["load"]
-        assert user_code.is_own(Model) and user_code.is_own(load) and not pairs.is_library_class(Model)
+        assert user_code.is_own(Model) and user_code.is_own(load) and not is_library_class(Model)
         assert reach.find({{"model": Model()}}, {{id(Model.cache)}})
         assert named_files.find([load])[0] == {{os.path.abspath("table.csv")}}
     """, tmp_path)

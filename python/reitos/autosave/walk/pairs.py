@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from reitos.autosave import NotResumable
 from reitos.autosave.walk.graph import ATOMS, Call, Gap, Instance, Make, Node, is_made
-from reitos.state.common.reflection import ABSENT, DICT, cell_content, class_name, is_a
+from reitos.state.common.reflection import ABSENT, DICT, cell_content, is_a, is_library_class
 from reitos.state.common.user_code import is_own_module
 from reitos.state.objects import attributes, gaps
 
@@ -54,11 +54,6 @@ class Key:
 
     def __str__(self) -> str:
         return f"[{self.value!r}]" if type(self.value) in ATOMS else "[...]"
-
-
-def is_library_class(kind: type) -> bool:
-    module = class_name(kind)[0]
-    return not is_own_module(module) and module not in ("types", "argparse", "builtins", "collections")
 
 
 def is_address(value: object) -> bool:

@@ -140,7 +140,7 @@ def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace], in_us
 def _find_objects(main: Namespace, descriptors: set[int], streams: list[object]) -> tuple[list[object], bool]:
     """Returns the objects to finalize, in their order, and whether a thread still uses the script's variables."""
     namespaces = dict(_namespaces(), __main__=main)
-    own = {name: each for name, each in namespaces.items() if each is main or is_users_module(name)}
+    own = {name: each for name, each in namespaces.items() if is_users_module(name)}
     search = Search(own)
     search.exclude(id(each) for name, each in namespaces.items() if name not in own)
     in_use = [sys.__stdin__, sys.__stdout__, sys.__stderr__, *streams, *_used_by_threads()]

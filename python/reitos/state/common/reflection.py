@@ -86,6 +86,12 @@ def class_name(tp: type) -> tuple[str, str]:
     return module, name
 
 
+def is_library_class(tp: type) -> bool:
+    """Returns whether a library manages the fields of its instances, unlike those of plain containers."""
+    module = class_name(tp)[0]
+    return not is_own_module(module) and module not in ("types", "argparse", "builtins", "collections")
+
+
 def python_class(tp: Any) -> bool:
     """Made by a class statement: it adds nothing to its instances but a dict and slots."""
     if not tp.__flags__ & HEAP or tp.__flags__ & IMMUTABLE:

@@ -32,16 +32,18 @@ LARGE = 100  # modules of a package
 
 own_modules: set[str] = set()  # other than the main program; process/modules.py adds them
 library_folders: set[str] = set()  # sys.path before the program ran; see note_start()
-loaded_by_libraries: set[str] = set()  # top-level modules; see process/library_modules.py
+# For each top-level module that a library has loaded by its path: the adapter's package, and plain arguments
+# for its load_module(). See process/library_modules.py.
+loaded_by_libraries: dict[str, tuple[str, dict[str, Any]]] = {}
 
 _class_attributes = type.__dict__["__dict__"].__get__  # it bypasses the metaclass
 
 
 class Owner(enum.Enum):
-    PYTHON = enum.auto()
-    REITOS = enum.auto()
-    LIBRARY = enum.auto()
-    USER = enum.auto()
+    PYTHON = "Python"
+    REITOS = "REITOS"
+    LIBRARY = "an installed package"
+    USER = "the user"
 
 
 # ---- the user's code ----
@@ -165,11 +167,11 @@ def source_folder(name: str) -> str | None:
     """Returns the folder with the top-level package of an own module or a checkout, and otherwise None."""
     package = name.partition(".")[0]
     places = _places_of(sys.modules.get(package))
-    if not places or package in MAIN_MODULES or package in loaded_by_libraries:
+    if not places or package in ("reitos", *MAIN_MODULES, *loaded_by_libraries):
         return None
     for place in places:
         folder = os.path.dirname(place)
-        if (place + os.sep).startswith(REITOS_FOLDER) or owner_of_file(place) is Owner.PYTHON:
+        if owner_of_file(place) is Owner.PYTHON:
             return None
         # The second finds what a library has vendored. The name site-packages alone is not enough: without
         # pip's description, no version would show that the module has changed.

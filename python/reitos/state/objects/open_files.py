@@ -70,10 +70,8 @@ def reducer_for(tp: type) -> Callable[[Any], Reduced | None] | None:
 
 def _is_own_stream(tp: type) -> bool:
     """Whether it is the user's subclass of io.TextIOBase, such as a tee. Its attributes are all its state."""
-    bases = [class_name(base) for base in MRO(tp)]
-    if [name for module, name in bases if module == "_io"] != ["_TextIOBase", "_IOBase"]:
-        return False
-    return is_own(tp)
+    native_bases = [name for module, name in map(class_name, MRO(tp)) if module == "_io"]
+    return is_own(tp) and native_bases == ["_TextIOBase", "_IOBase"]
 
 
 def reopen_own_stream(cls: type[io.TextIOBase]) -> io.TextIOBase:

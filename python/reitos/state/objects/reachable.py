@@ -21,7 +21,6 @@ from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.state.frames import frame_reader
 from reitos.state.objects.substitutes import is_librarys
 
-SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, types.CodeType, types.FrameType})
 CODE = types.FunctionType, types.GeneratorType, types.ModuleType, type
 # Their objects lead to every variable.
 KERNEL_PACKAGES = "ipykernel.", "IPython.", "reitos.kernel.", "reitos.state.saving.", "reitos.state.daemon."
@@ -80,7 +79,7 @@ class Reachable:
 
     def add(self, value: object, label: str, referrer: object = None) -> None:
         kind = type(value)
-        if type(kind) is type and kind in SCALARS:
+        if id(kind) in reach.ATOMS and kind is not types.ModuleType:  # a module's package is noted
             return
         if id(value) in self.referrers:
             self.referrers[id(value)].add(id(referrer))

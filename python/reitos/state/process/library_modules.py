@@ -15,18 +15,16 @@ from typing import Any
 
 from reitos import adapters
 from reitos.patches import import_hooks
-from reitos.state.common import user_code
+from reitos.state.common.user_code import loaded_by_libraries
 
 Origin = tuple[str, dict[str, Any]]  # the adapter's package, and plain arguments for its load_module()
-
-_origins: dict[str, Origin] = {}  # by the name of a top-level module
 
 
 class LibraryLoader:
     """Hands the import system a module that its library has already executed."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        package, arguments = _origins[spec.name]
+        package, arguments = loaded_by_libraries[spec.name]
         module: ModuleType = adapters.built_in(package).load_module(spec.name, **arguments)
         self._own_spec = module.__spec__
         return module
@@ -37,17 +35,15 @@ class LibraryLoader:
 
 def note(name: str, package: str, **arguments: Any) -> None:
     """Records that the library `package` is about to load a module. For any thread."""
-    _origins[name] = package, arguments
-    user_code.loaded_by_libraries.add(name)
+    loaded_by_libraries[name] = package, arguments
 
 
 def capture() -> dict[str, Origin] | None:
-    return dict(_origins) or None
+    return dict(loaded_by_libraries) or None
 
 
 def restore(origins: dict[str, Origin]) -> None:
     """Makes each of these modules importable. One that this process has loaded keeps its own origin."""
     for name, origin in origins.items():
-        _origins.setdefault(name, origin)
-        user_code.loaded_by_libraries.add(name)
+        loaded_by_libraries.setdefault(name, origin)
         import_hooks.set_loader(name, LibraryLoader())  # type: ignore[arg-type]

@@ -127,18 +127,11 @@ def node_of(value: Any) -> Any:
 
 def crosses_lost_graph(outputs: Iterable[Any], inputs: Sequence[Any]) -> bool:
     """Whether the gradients of `inputs` may depend on a graph that was not restored."""
+    traversal = reach.Traversal(lambda node: [child for child, _ in node.next_functions])
     # The gradient of a restored tensor itself is complete, but it may lead to any other input.
-    seen = {None, node_of(inputs[0])} if len(inputs) == 1 else {None}
-    pending = [node_of(output) for output in outputs]
-    while pending:
-        node = pending.pop()
-        if node in seen:
-            continue
-        if type(node) in lost_node_types:
-            return True
-        seen.add(node)
-        pending += [child for child, _ in node.next_functions]
-    return False
+    end = node_of(inputs[0]) if len(inputs) == 1 else None
+    traversal.seen = {id(None): None, id(end): end}
+    return any(type(node) in lost_node_types for node in traversal.visit(*map(node_of, outputs)))
 
 
 @functools.cache

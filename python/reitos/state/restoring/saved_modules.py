@@ -63,6 +63,7 @@ class SavedModules:
             sys.path[:] = [entry for entry in sys.path if entry not in added]
 
     def is_own(self, module: object) -> bool:
+        """Unlike user_code.is_own_module(), this asks about the process that has saved the version."""
         return module in self._sums
 
     def _module_of(self, segment: str) -> str | None:

@@ -21,7 +21,7 @@ from reitos.autosave.checking.witness import places, samples
 from reitos.autosave.checking.witness.samples import Fingerprint, Kind
 from reitos.autosave.frames import call_stack, progress
 from reitos.autosave.frames.call_stack import Level
-from reitos.state.common.reflection import class_name, is_a, lookup
+from reitos.state.common.reflection import class_name, is_a, is_library_class, lookup
 from reitos.state.common.user_code import is_own_module
 from reitos.state.objects import attributes
 from reitos.state.process import ambient, secret_values
@@ -101,11 +101,6 @@ def _attributes_of(value: object) -> dict[str, object]:
     return attributes.snapshot(value)
 
 
-def _is_users(value: object) -> bool:
-    module = class_name(type(value))[0]
-    return module in ("builtins", "collections", "types", "argparse") or is_own_module(module)
-
-
 def _parts_of(value: Any) -> Iterator[tuple[Key, object]]:
     if is_a(value, (list, tuple)):
         base = list if is_a(value, list) else tuple
@@ -169,7 +164,7 @@ def _search(roots: list[Candidate], seen: set[int]) -> Iterator[Probe]:
         visited += 1
         if visited > OBJECTS_MAX or len(probe.keys) >= DEPTH_MAX:
             continue
-        is_users = is_users and _is_users(value)
+        is_users = is_users and not is_library_class(type(value))
         for key, part in _parts_of(value):
             if type(part) in (int, float, bool):
                 if not is_users:

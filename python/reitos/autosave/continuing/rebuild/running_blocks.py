@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave.walk.graph import Instance, is_made
-from reitos.autosave.walk.pairs import is_library_class
+from reitos.state.common.reflection import is_library_class
 from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 

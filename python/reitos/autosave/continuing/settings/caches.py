@@ -18,8 +18,8 @@ from reitos.autosave.continuing.comparing.outline import Form, Node
 from reitos.autosave.continuing.comparing.scopes import Frame
 from reitos.autosave.continuing.settings import libraries, naming, own_code
 from reitos.autosave.continuing.settings.edit import Edit, Remark, State, reachable
-from reitos.state.common import user_code
 from reitos.state.common.reflection import ABSENT, is_a, lookup
+from reitos.state.common.user_code import is_own
 from reitos.wording.messages import message
 
 
@@ -70,7 +70,7 @@ class _Search:
                  if method.__name__ != "__init__" and name in own_code.names_in(method)]
         if getter := own_code.function_of(lookup(kind, name)):  # of a cached_property
             users = [getter]
-        if not user_code.is_own(kind):
+        if not is_own(kind):
             return not kinds.is_plain(value) and self._holds_change(place.holder)
         read = own_code.mentioned_by(users, self._functions) - {name}
         parts = [part for key, part in fields.read(place.holder).items() if key[1] in read]
@@ -95,7 +95,7 @@ class _Search:
     def stale_fields(self, holder: Any, start: Node) -> list[Place]:
         if is_a(holder, (Frame, type, types.ModuleType, types.FunctionType)):
             is_stale = self.is_stale_variable
-        elif user_code.is_own(type(holder)) or libraries.has_role(holder, libraries.Role.DATA_SET):
+        elif is_own(type(holder)) or libraries.has_role(holder, libraries.Role.DATA_SET):
             is_stale = self.is_stale_attribute
         else:
             return []

@@ -13,8 +13,8 @@ from typing import Any
 from reitos.analysis.names import codes
 from reitos.autosave.continuing.comparing import fields
 from reitos.autosave.continuing.settings.edit import Edit
-from reitos.state.common import user_code
 from reitos.state.common.reflection import MRO, is_a, lookup
+from reitos.state.common.user_code import is_own
 from reitos.state.frames import NotResumable, definitions
 
 
@@ -30,14 +30,14 @@ def function_of(value: Any) -> types.FunctionType | None:
         return function_of(value.__wrapped__)
     if is_a(value, (staticmethod, classmethod)):
         return function_of(value.__func__)
-    if type(value) is types.FunctionType and user_code.is_own(value):
+    if type(value) is types.FunctionType and is_own(value):
         return value
     return None
 
 
 def methods_of(kind: type) -> list[types.FunctionType]:
     """Returns the functions that the user has written for a class and its bases."""
-    members = [member for base in MRO(kind) if user_code.is_own(base) for member in vars(base).values()]
+    members = [member for base in MRO(kind) if is_own(base) for member in vars(base).values()]
     return list(filter(None, map(function_of, members)))
 
 
@@ -69,7 +69,7 @@ def mentioned_by(values: Iterable[object], methods: Iterable[types.FunctionType]
 def loop_functions(edit: Edit) -> list[types.FunctionType]:
     """Returns the user's functions that the loop may call, which are all but the constructors."""
     return [function for function in edit.instances("builtins.function")
-            if user_code.is_own(function) and function.__name__ != "__init__"]
+            if is_own(function) and function.__name__ != "__init__"]
 
 
 def function_trees(edit: Edit) -> Iterator[tuple[types.FunctionType, ast.AST]]:

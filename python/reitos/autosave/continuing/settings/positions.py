@@ -18,8 +18,8 @@ from reitos.autosave.continuing.comparing import iterators, kinds
 from reitos.autosave.continuing.settings import expressions, samples
 from reitos.autosave.continuing.settings.derived import Derivation
 from reitos.autosave.continuing.settings.edit import Edit, State
-from reitos.state.common import user_code
 from reitos.state.common.reflection import ABSENT
+from reitos.state.common.user_code import is_own
 from reitos.wording.messages import message
 
 
@@ -121,7 +121,7 @@ class CountingLoop:
         if kinds.is_a(value, "builtins.method"):
             value = value.__func__
         function = getattr(type(value), "__getitem__", value)
-        if not kinds.is_a(function, "builtins.function") or not user_code.is_own(function):
+        if not kinds.is_a(function, "builtins.function") or not is_own(function):
             return False
         return any(each.opname.endswith("_SLICE") for each in dis.get_instructions(function))
 
@@ -151,7 +151,7 @@ class CountingLoop:
 
     def _deleted_from(self, data: Any) -> list[int] | None:
         edit = self._derivation.edit
-        if not user_code.is_own(type(data)) or not hasattr(type(data), "__len__"):
+        if not is_own(type(data)) or not hasattr(type(data), "__len__"):
             return _deleted_places(edit, data)
         with edit.trial():
             length = len(data)

@@ -9,12 +9,12 @@ from __future__ import annotations
 import gc
 import sys
 import time
-import types
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from reitos.autosave.checking.reach.obstacles import name_locals
 from reitos.autosave.saving.timing.schedule import RESUMABLE_SHARE, Schedule
+from reitos.state.common.reach import CODE
 from reitos.state.common.restored import RUNNING_CELL, counted
 from reitos.state.common.timers import timers
 from reitos.wording.messages import message
@@ -28,7 +28,6 @@ BYTE_S = 2e-10
 BLAMED_SHARE = 0.1  # of the shortest pause that makes the interval long; a busy machine can cause less
 SAMPLE_MAX = 200  # parts of one object
 VISITS_MAX = 50_000  # objects of one variable
-SAVED_BY_NAME = type, types.ModuleType, types.FunctionType, types.FrameType
 
 
 def _buffer_bytes(value: object) -> int:
@@ -43,12 +42,15 @@ def _buffer_bytes(value: object) -> int:
 
 
 def estimate_seconds(value: object, saved_elsewhere: set[int]) -> float:
-    """To save `value`, without the objects that have these IDs."""
+    """To save `value`, without the objects that have these IDs. Code is saved by its name.
+
+    It needs a weight for each reference, which reach.Traversal does not keep.
+    """
     seen: set[int] = set()
     seconds, pending = 0.0, [(value, 1.0)]  # each object stands for so many
     while pending and len(seen) < VISITS_MAX:
         value, weight = pending.pop()
-        if id(value) in seen or id(value) in saved_elsewhere or issubclass(type(value), SAVED_BY_NAME):
+        if id(value) in seen or id(value) in saved_elsewhere or issubclass(type(value), CODE):
             continue
         seen.add(id(value))
         seconds += weight * (OBJECT_S + BYTE_S * _buffer_bytes(value))
