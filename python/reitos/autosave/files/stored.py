@@ -34,7 +34,6 @@ class Written:
     delays: Sequence[float] = (0, 0)  # see UnsavedTime.capture()
     seconds: float = 0  # of work, over all attempts
     loss_name: str = ""
-    had_finite_loss: bool = False  # a released key, which only earlier releases read
     attempts: Any = None  # of a script; see status/attempts.py
 
     @classmethod
