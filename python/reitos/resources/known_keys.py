@@ -1,9 +1,9 @@
 """Keeps keys of the known formats (messages/key-formats.txt) out of the working folder and out of mirrors.
 
 Stored text has a marker with the key's checksum in its place, so another key is another text. The key itself
-is in a file in the data folder's `keys`, which is never copied; src/saving/state/known_keys.h shares it. Another
-machine finds the key again in the notebook, the script, the arguments or the environment. Text that still has
-a marker after that may be shown and compared, but must not run: see require().
+is in a file in the data folder's `keys`, which is never copied; src/saving/state/known_keys.h shares it.
+Another machine finds the key again in the notebook, the script, the arguments or the environment. Text that
+still has a marker after that may be shown and compared, but must not run: see require().
 
 Every Python of a job imports this, so keep it light.
 """
@@ -143,7 +143,7 @@ def show(text: str, quote: Callable[[str], str] = str) -> str:
 
 
 def require(text: str, refusal: type[Exception] = LookupError) -> str:
-    """Reverses hide() for text that is about to run, or to be used by running code. Raises `refusal` if it cannot."""
+    """Reverses hide() for code that is about to run, or for its data. Raises `refusal` if it cannot."""
     text = show(text)
     if missing := MARKER.search(text):
         raise refusal(message("key-missing", marker=missing[0]))

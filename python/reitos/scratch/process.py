@@ -67,7 +67,8 @@ class ScratchProcess:
 
         The caller keeps its descriptors. `variables` replaces scratch_environment().
         """
-        variables = {**(variables or scratch_environment(folder)), known_keys.FOLDER_VARIABLE: known_keys.folder}
+        variables = {**(variables or scratch_environment(folder)),
+                     known_keys.FOLDER_VARIABLE: known_keys.folder}
         # In /proc, these would mark the supervisor as a process of the user's.
         ours = {name: value for name, value in variables.items()
                 if environment.OURS.fullmatch(name) and not name.startswith(GATE_PREFIX)}

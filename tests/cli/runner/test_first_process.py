@@ -105,7 +105,8 @@ def test_sigterm_ends_the_run_at_a_savepoint(cli, form):
     assert int((cli.home / "result").read_text()) >= 3
 
 
-@pytest.mark.parametrize("form, init", [("script", ()), pytest.param("script", INIT, marks=pytest.mark.extended),
+@pytest.mark.parametrize("form, init", [("script", ()),
+                                        pytest.param("script", INIT, marks=pytest.mark.extended),
                                         pytest.param("command", (), marks=pytest.mark.extended)])
 def test_a_deferred_savepoint_outlives_a_crash(cli, form, init):
     cli.env.update(REITOS_STATE_AUTOSAVE="600")

@@ -1,4 +1,4 @@
-"""Unmodified notebooks with the CUDA build of PyTorch, on test doubles. They compute only where a test says so."""
+"""Unmodified notebooks with the CUDA build of PyTorch, on test doubles. They compute where a test says so."""
 
 import json
 

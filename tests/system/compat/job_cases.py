@@ -160,7 +160,8 @@ JOBS = {
     "verdict": Job(CHECKED_FILES, "python train.py killed", "train.py --resume -- killed"),
     "witness": Job(TRAINING_FILES, "python train.py killed", "--resume -- python train.py killed"),
     "gaps": Job(GAP_FILES, "python train.py killed", "--resume -- python train.py killed"),
-    "fork": Job(FORK_FILES, "bash both.sh", "--resume --name low --fork base --apply -- python train.py --out out/low",
+    "fork": Job(FORK_FILES, "bash both.sh",
+                "--resume --name low --fork base --apply -- python train.py --out out/low",
                 original="--resume --name base -- python train.py --out out/base"),
 }
 FINISHED = Job(TRAINING_FILES, "python train.py whole", "train.py --resume --mirror ../mirror -- whole")

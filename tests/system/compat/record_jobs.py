@@ -73,7 +73,7 @@ def run_plainly(reitos, job):
 
 
 def hide_environment(reitos):
-    """Replaces the path of this machine's environment, which tracebacks, warnings and listings of folders name."""
+    """Replaces the path of this machine's environment, which tracebacks, warnings and listings name."""
     real, link = bytes((PLACE / "venv").resolve()), bytes(PLACE / "venv")
     for notebook in reitos.work.glob("*.out.ipynb"):
         notebook.write_bytes(notebook.read_bytes().replace(real, link))

@@ -1,4 +1,7 @@
-"""A release's steps, ranks, carried files, buckets, results, verdicts, witnesses, gaps and forks are used. See record_jobs.py."""
+"""A release's steps, ranks, carried files, buckets, results, verdicts, witnesses, gaps and forks are used.
+
+See record_jobs.py.
+"""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Evaluating an interrupted model changes nothing, and a deliberate change to it is shown and can be applied."""
+"""Evaluating an interrupted model changes nothing, and a deliberate change is shown and can be applied."""
 
 import os
 import re
@@ -104,7 +104,8 @@ rows = [{"input_ids": ids, "labels": ids} for ids in torch.randint(3, 32, (16, 6
 class Tick(T.TrainerCallback):
     def on_step_end(self, *args, **_): tick()
 """, """
-config = T.GPT2Config(vocab_size=32, n_positions=16, n_embd=8, n_layer=1, n_head=2, bos_token_id=1, eos_token_id=2)
+config = T.GPT2Config(vocab_size=32, n_positions=16, n_embd=8, n_layer=1, n_head=2,
+                      bos_token_id=1, eos_token_id=2)
 model = T.GPT2LMHeadModel(config)
 arguments = T.TrainingArguments("out", num_train_epochs=3, per_device_train_batch_size=2, learning_rate=0.01,
                                 gradient_accumulation_steps=2, eval_strategy="epoch", save_strategy="epoch",
@@ -138,7 +139,8 @@ model.summary()
 TRAININGS = {
     "pytorch": PYTORCH, "folds": FOLDS, "lightning": LIGHTNING, "trainer": TRAINER, "keras": KERAS,
     "rebound": replace(PYTORCH, look=PYTORCH.look.replace("model.eval()", "model = model.eval()")),
-    "keras-validating": replace(KERAS, train=KERAS.train.replace("epochs=3", "epochs=3, validation_split=0.25")),
+    "keras-validating": replace(
+        KERAS, train=KERAS.train.replace("epochs=3", "epochs=3, validation_split=0.25")),
     "keras-on-torch": replace(KERAS, setup="import os\nos.environ['KERAS_BACKEND'] = 'torch'"
                               + KERAS.setup),
 }

@@ -128,8 +128,8 @@ class Boundaries:
         if self._stops_once_at == (frame, frame.f_lasti):
             self.skip(frame)
         self._on_boundary(levels)
-        # A library's reducer may leave a cycle through its own frame, as a stored exception does. That holds all
-        # callers, and with them every saved object, until the next collection.
+        # A library's reducer may leave a cycle through its own frame, as a stored exception does. That holds
+        # all callers, and with them every saved object, until the next collection.
         last = weakref.ref(levels[-1])
         del levels
         if last() is not None:

@@ -76,11 +76,13 @@ def ask_reitos(*words: str) -> Any:
     """Returns the JSON that a command of `reitos` prints. Raises Refused with its error."""
     import subprocess  # slow to import, and each step imports this file
     # The run's mirror counts as configured, so that the command reads it through the run's own data folder.
-    mirror = {"REITOS_MIRROR": word.partition("=")[2] for word in words if word.startswith("--mirror=")}
+    environment = dict(os.environ)
+    for word in words:
+        if word.startswith("--mirror="):
+            environment["REITOS_MIRROR"] = word.removeprefix("--mirror=")
     try:
         done = subprocess.run([programs.find_program("reitos"), *words], stdin=subprocess.DEVNULL,
-                              env=os.environ | mirror,
-                              capture_output=True, timeout=QUERY_S, check=False)
+                              env=environment, capture_output=True, timeout=QUERY_S, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused(str(error)) from error
     if done.returncode != 0:

@@ -82,8 +82,8 @@ class ScriptResult:
         self._has_all_ranks = step is None or str(step.size) in ("1", os.environ.get("LOCAL_WORLD_SIZE"))
         if launch.VARIABLE in os.environ:  # a task of srun or mpirun, whose script may have set that variable
             self._has_all_ranks = False
-        self._command = identify_command(script.digest(), json.loads(secret_values.masked_json(script.arguments, {})),
-                                         step.size if step else 1, sys.flags.optimize)
+        words = json.loads(secret_values.masked_json(script.arguments, {}))
+        self._command = identify_command(script.digest(), words, step.size if step else 1, sys.flags.optimize)
         ignored = {*keeper.files.ignored, os.path.normpath(script.path)}
         self._watch = sending.follow_inputs(keeper, script.text, script.arguments, ignored)
 

@@ -114,7 +114,7 @@ class Search:
 
 
 def _needs_finalizing(value: Any, descriptors: set[int]) -> bool:
-    """Returns whether an object is finalized whoever holds it. Native code may still use other native objects."""
+    """Returns whether an object is finalized whoever holds it. Native code may still use native objects."""
     kind = type(value)
     if kind is io.FileIO:
         return not value.closed and value.fileno() in descriptors
@@ -123,7 +123,8 @@ def _needs_finalizing(value: Any, descriptors: set[int]) -> bool:
     return type(lookup(kind, "__del__")) is types.FunctionType
 
 
-def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace], in_use: list[object]) -> list[object]:
+def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace],
+                  in_use: list[object]) -> list[object]:
     """Returns the objects that _needs_finalizing() and their holders, unless `in_use` leads to them."""
     candidates = list(filter(_state.has_finalizer, gc.get_objects()))
     wanted = [each for each in candidates if _needs_finalizing(each, descriptors)]
@@ -138,7 +139,7 @@ def _find_in_heap(descriptors: set[int], namespaces: dict[str, Namespace], in_us
 
 
 def _find_objects(main: Namespace, descriptors: set[int], streams: list[object]) -> tuple[list[object], bool]:
-    """Returns the objects to finalize, in their order, and whether a thread still uses the script's variables."""
+    """Returns the objects to finalize, in order, and whether a thread still uses the script's variables."""
     namespaces = dict(_namespaces(), __main__=main)
     own = {name: each for name, each in namespaces.items() if is_users_module(name)}
     search = Search(own)

@@ -635,7 +635,7 @@ class Run:
     def _finish_objects(self) -> None:
         """Writes out the files that the script has left open, and has its objects finalized.
 
-        A run that can continue is finalized at once, while its undo log still records what the finalizers write.
+        A run that can continue is finalized at once, while its undo log records what the finalizers write.
         """
         keeper = self._keeper
         if keeper.execution is None or keeper.continue_error:  # the script has not run

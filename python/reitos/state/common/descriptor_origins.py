@@ -3,8 +3,8 @@
 A descriptor is the *host's* if it was open before the user's code ran, or if REITOS has declared it since. It
 is *raw* if Python code has received it as a plain number (reitos_state/raw_descriptors.h). For any thread.
 
-REITOS declares here each descriptor of its own that outlasts a call, as daemon/channel.py's Descriptor does. In a
-script, the program cannot close those with os.close() or os.closerange(): plain Python would not have them.
+REITOS declares here each descriptor of its own that outlasts a call, as daemon/channel.py's Descriptor does.
+In a script, the program cannot close those with os.close() or os.closerange(): plain Python has none of them.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ def begin() -> None:
 def opening_for_script() -> Iterator[None]:
     """Declares the descriptors that are opened meanwhile, and keeps all declared ones open from then on.
 
-    They get high numbers. A program names low ones in dup2(), and gets low ones after native code has closed all.
-    Python's signal handler and the event loop could not check for that before they write.
+    They get high numbers. A program names low ones in dup2(), and gets low ones after native code has closed
+    all. Python's signal handler and the event loop could not check for that before they write.
     """
     from reitos import _state
     limit = min(FIRST_NUMBER, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)
@@ -80,7 +80,7 @@ def closerange(fd_low: int, fd_high: int, /) -> None:
 
 
 def move_up(fd: int) -> int:
-    """Returns a descriptor that was opened later under a high number too, if the limit on open files leaves one."""
+    """Gives a later descriptor a high number too, if the limit on open files leaves one. Returns the number."""
     try:
         moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FIRST_NUMBER)
     except OSError:

@@ -263,7 +263,7 @@ def masked_text(text: str) -> str:
 
 
 def learn_keys(values: Iterable[object], namespace: dict[str, Any]) -> None:
-    """Learns the keys in the latest code, and the variables that are nothing but a key, as one to be printed is."""
+    """Learns the keys in the latest code, and those that are the whole value of a variable."""
     for source in cell_sources(namespace)[-1:]:
         known_keys.hide_source(str(source))
     for value in values:

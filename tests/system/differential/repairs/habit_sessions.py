@@ -139,7 +139,7 @@ def generate_going_back(seed):
 
 
 def generate_looking(seed):
-    """Returns a notebook's session in which a later cell only looks. A pause leaves no step after the savepoint."""
+    """Returns a session in which a later cell only looks. A pause leaves no step after the savepoint."""
     random = Random(f"{seed} looking")
     experiment = replace(experiments.generate(random, is_script=False), layout=("long cell", "apart")[seed % 2],
                          host=random.choice([host for host in experiments.HOSTS if host != "main"]))

@@ -1,6 +1,6 @@
 """Decides which attributes of an object change when a model is merely evaluated. Those are no settings.
 
-An attribute is such a *trace of use* if its library's adapter says so, or if one of the object's own methods for
+An attribute is such a *trace of use* if its library's adapter says so, or if one of the object's methods for
 evaluating writes it, as `self.attention = ...` in forward() does. Any other difference counts as a change, so a
 trace that is not recognized costs a question, and never a result.
 """
@@ -18,7 +18,8 @@ from reitos.autosave.continuing.comparing import fields, kinds
 from reitos.state.common.reflection import DICT, MRO
 from reitos.state.objects.field_rules import ALL_BUT_OPTIONS
 
-# The methods through which PyTorch, Keras, Lightning and Transformers evaluate. Lightning calls setup() each time.
+# The methods through which PyTorch, Keras, Lightning and Transformers evaluate.
+# Lightning calls setup() each time.
 EVALUATING = re.compile(r"forward|call|generate|setup|(on_)?(evaluat|validation_|test_|predict).*")
 
 

@@ -147,7 +147,8 @@ class LoopCode:
         self.augmented = stored_by(loops) - replaced  # only as in `weights -= step`, which keeps the object
         self.created = stored_by(done) - self.assigned  # once, before the loop
         self.operated_on = self._find_operands(running)
-        self.edited_later: frozenset[str] = frozenset()  # the attributes that later cells set, or call a method of
+        # The attributes that later cells set, or call a method of.
+        self.edited_later: frozenset[str] = frozenset()
         self._literals = {node.targets[0].id: node.value for node in done
                           if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)}
         for index, saved in enumerate(position["functions"] if position else ()):

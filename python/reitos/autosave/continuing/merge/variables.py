@@ -375,7 +375,8 @@ class VariableMerge:
         """Records that the loop's value of a variable stays, although the cells have left it as `new`."""
         self._redirect_holders(name, new)
         merge.conflicts.append(FieldPath(name))
-        if kinds.is_a(new, *kinds.MODELS) and self._comparer.are_equal(self._values[name], new, ignores_use=True):
+        is_model = kinds.is_a(new, *kinds.MODELS)
+        if is_model and self._comparer.are_equal(self._values[name], new, ignores_use=True):
             merge.incidental.add(FieldPath(name))  # as after `model = model.eval()`
         elif name in self._assigned and new is not ABSENT and not kinds.is_immutable(new):
             self.outcome.reinitialized.add(name)

@@ -46,13 +46,13 @@ of_run_file: list[str] = []  # the arguments of a savepoint that is too old to h
 
 
 def masked(words: list[str]) -> list[str]:
-    """Returns the words without secrets. The result is the same for the words of a run file, which lack some."""
+    """Returns the words without secrets. The words of a run file, which lack some, give the same result."""
     words = list(map(known_keys.show, words))
     return known_keys.hide_arguments(json.loads(secret_values.masked_json(words, {})))
 
 
 def describe_missing(words: list[str]) -> str:
-    """Returns a message if a result of spelled_as() lacks a secret, so that no code may get it. Otherwise ""."""
+    """Returns a message if a result of spelled_as() lacks a secret, so that it must not run. Otherwise ""."""
     lacking = [word for word in words if job_values.MASK in word and word not in given.words]
     return message("secret-argument-missing", arguments=shlex.join(masked(words))) if lacking else ""
 

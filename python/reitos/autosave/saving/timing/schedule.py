@@ -56,8 +56,8 @@ class Schedule:
         self._spent = self._last_cost = 0.0
         self.expected_cost = 0.0  # of the next save
         self._charged = self._forgiven = 0.0  # parts of _spent: what counts against the budget, and outliers
-        # Of the search for boundaries since the last save. It is charged with the next one, because a search that
-        # used up the budget would end itself before it has found anything.
+        # Of the search for boundaries since the last save. It is charged with the next one, because a search
+        # that used up the budget would end itself before it has found anything.
         self.search_cost = 0.0
         self._saves = 0
         self._least_cost = math.inf
