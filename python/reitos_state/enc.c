@@ -385,12 +385,6 @@ static int enc_named(struct enc *e, PyObject *v, const char *module, const char 
     return rc;
 }
 
-/* A short interned string is a name or a word, which a secret can equal by chance. */
-static bool is_word(PyObject *v, size_t bytes)
-{
-    return bytes < KEY_BYTES_MIN && PyUnicode_CHECK_INTERNED(v);
-}
-
 static int enc_str(struct enc *e, PyObject *v)
 {
     if (v == e->suppress) /* argparse knows it by identity */
@@ -410,7 +404,7 @@ static int enc_str(struct enc *e, PyObject *v)
         n = (size_t)PyBytes_GET_SIZE(bytes);
     }
     struct out *o = &e->cur->out;
-    int rc = e->secrets && !is_word(v, n) ? enc_secret(e, v, p, n) : 0;
+    int rc = e->secrets ? enc_secret(e, v, p, n) : 0;
     if (rc != 0) {
         rc = rc < 0;
     } else if (n >= STATE_BUFFER_MIN) {

@@ -41,7 +41,9 @@ int enc_secrets_option(struct enc *e, PyObject *option)
 int enc_secret(struct enc *e, PyObject *v, const char *p, size_t n)
 {
     bool is_bulk_data = PyBytes_Check(v) && n >= STATE_BUFFER_MIN;
-    if (!e->secrets || is_bulk_data || !may_contain_secret(e->secrets, p, n))
+    /* A short interned string is a name or a word, which a secret can equal by chance. */
+    bool is_word = PyUnicode_Check(v) && n < KEY_BYTES_MIN && PyUnicode_CHECK_INTERNED(v);
+    if (!e->secrets || is_bulk_data || is_word || !may_contain_secret(e->secrets, p, n))
         return 0;
     const struct name *owner = &e->names[e->cur->owner];
     PyObject *name =
