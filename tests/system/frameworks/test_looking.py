@@ -136,11 +136,14 @@ print(model(X[:2], training=False))
 model.summary()
 """, "digest(model.get_weights())", "tensorflow")
 
+NESTING = "model = keras.Sequential([keras.Input((4,)), model])\n"
 TRAININGS = {
     "pytorch": PYTORCH, "folds": FOLDS, "lightning": LIGHTNING, "trainer": TRAINER, "keras": KERAS,
     "rebound": replace(PYTORCH, look=PYTORCH.look.replace("model.eval()", "model = model.eval()")),
     "keras-validating": replace(
         KERAS, train=KERAS.train.replace("epochs=3", "epochs=3, validation_split=0.25")),
+    "keras-part": replace(KERAS, build=KERAS.build.replace("optimizer =", NESTING + "optimizer ="),
+                          look=KERAS.look + "model.layers[0].predict(X)"),
     "keras-on-torch": replace(KERAS, setup="import os\nos.environ['KERAS_BACKEND'] = 'torch'"
                               + KERAS.setup),
 }

@@ -31,6 +31,7 @@ adapter.ignore_reducer("keras.src.saving.keras_saveable.KerasSaveable")
 
 # A model makes these on first use, or they have the id() of its parts.
 CACHES = ("train_function", "test_function", "predict_function", "_eval_epoch_iterator", "_nodes",
+          "_jit_compile", "_called",
           "_trainable_variables_indices", "_weight_decay_by_var_key",
           "_self_unconditional_checkpoint_dependencies", "_self_unconditional_dependency_names")
 FIELD_RULES = {

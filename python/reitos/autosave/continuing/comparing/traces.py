@@ -53,5 +53,5 @@ def leave_out(holder: Any, parts: dict[fields.Key, Any], edited: frozenset[str])
         traces = {name for _, name in parts} - inspect.signature(type(holder).__init__).parameters.keys()
     if "_buffers" in traces and not edited.isdisjoint(holder._buffers):  # users reach those as attributes
         traces.remove("_buffers")
-    traces -= edited
+    traces -= edited | {f"_{name}" for name in edited}  # a property stores its value under such a name
     return {key: part for key, part in parts.items() if key[1] not in traces}
