@@ -119,6 +119,8 @@ def test_working_folder_has_no_secret_argument(rent_script, command):
              "--service", PASSED, "--url", OTHERS[-1], "--token", token]
     kill(machine, *command, *words)
     assert list(machine.work.rglob("*.resume")) and holders(machine.work) == []
+    shown = machine("runs", "show", "./train.py").out
+    assert "step 2 ********" in shown and not TRACE.search(shown.encode())
     output = machine(*command, *words).out
     assert "step 0" not in output and output.split()[-1] == digest(token, PASSED, words, 0)
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from reitos.autosave.frames.call_stack import Level, is_library, is_placeholder, items_taken
+from reitos.resources import job_values, known_keys
 from reitos.state.common.errors import capture_setting
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
@@ -238,6 +239,7 @@ def last_line_in(text: str, mask: Callable[[str], str] = secret_values.masked_te
     if not text:
         return ""
     plain = mask(ESCAPES.sub("", mask(text)))
+    plain = known_keys.MARKER.sub(job_values.MASK, plain)  # reading a version would turn a marker into its key
     for line in reversed(WARNING.sub("", plain).splitlines()):
         printable = "".join(each if each.isprintable() else " " for each in line[:LINE_SEARCHED])
         if shown := " ".join(printable.split()):
