@@ -16,6 +16,7 @@ from reitos.autosave.saving.status import launch_command
 from reitos.autosave.saving.status.pause_answer import PauseAnswer
 from reitos.autosave.saving.status.publisher import TICK_S, Publisher
 from reitos.kernel.keeper import Keeper
+from reitos.state.common.errors import is_interrupt
 from reitos.state.common.record import text_of
 
 
@@ -116,7 +117,7 @@ class CellStatus:
         state = "finished"
         if cell.pause.error is not None:
             state = "paused"
-        elif isinstance(error, KeyboardInterrupt):
+        elif error is not None and is_interrupt(error):
             state = "interrupted"
             publisher.note_error(error, "")
         elif error is not None:

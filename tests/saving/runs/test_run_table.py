@@ -420,6 +420,34 @@ def test_a_batch_notebook_keeps_its_last_loss_during_later_cells(cli):
     assert (row["state"], row["position"], row["loss"]) == ("finished", None, {"name": "loss", "value": 0.125})
 
 
+# As Lightning's Trainer does.
+EXITS_AT_INTERRUPT = f"""try:
+{textwrap.indent(ENDLESS, "    ")}
+except KeyboardInterrupt:
+    raise SystemExit(1)"""
+
+
+def test_a_cell_that_exits_because_of_an_interrupt_is_interrupted(cli):
+    with closing(start_daemon()) as daemon:
+        notebook = LongCellNotebook(daemon, "folder")
+        request = notebook.c.execute_async(EXITS_AT_INTERRUPT)
+        await_status(Path(daemon.data), lambda status: status.get("saved_at"), state="running")
+        notebook.server.api("POST", f"api/kernels/{notebook.kid}/interrupt")
+        assert notebook.collect(request).reply["ename"] == "SystemExit"
+        ended = await_status(Path(daemon.data), lambda status: status["state"] != "running")
+        assert ended["state"] == "interrupted"
+
+
+def test_a_script_that_exits_because_of_an_interrupt_is_interrupted(cli):
+    (cli.work / "train.py").write_text(EXITS_AT_INTERRUPT)
+    process = cli.start("run", "train.py", "--resume")
+    pid = await_status(cli.data, lambda status: status.get("saved_at"), state="running")["pid"]
+    os.kill(pid, signal.SIGINT)
+    process.communicate(timeout=DEADLINE)
+    settle(cli)
+    assert (process.returncode, states(cli)) == (1, {"train.py": "interrupted"})
+
+
 def press_ctrl_c(daemon):
     os.killpg(daemon.pid, signal.SIGINT)  # as a terminal does
     assert daemon.process.wait(DEADLINE) == 0

@@ -63,6 +63,7 @@ from reitos.script.running.time_limit import TimeLimit
 from reitos.state.common import continue_options, departure, descriptor_origins, mark, names, native_crashes
 from reitos.state.common.event import Event
 from reitos.state.common.notices import Notice
+from reitos.state.common.errors import is_interrupt
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -566,7 +567,7 @@ class Run:
             self._require_loaded(error)
             self._has_succeeded = error.code in (None, 0)
             if not self._has_succeeded:
-                self.error = f"SystemExit: {error.code}"
+                self.error = "" if is_interrupt(error) else f"SystemExit: {error.code}"
                 self.status.note_error(error)
             raise
         except BaseException as error:

@@ -22,6 +22,13 @@ class SaveTooLarge(Exception):
     """The save was abandoned. The next one includes its changes."""
 
 
+def is_interrupt(error: BaseException | None) -> bool:
+    """Returns whether an interrupt has ended a program. Lightning catches it, and calls sys.exit(1)."""
+    if isinstance(error, SystemExit):
+        error = error.__context__
+    return isinstance(error, KeyboardInterrupt)
+
+
 def readable(text):
     """Without colours and other control codes, which exceptions may have and some pages show as they are."""
     return ESCAPES.sub("", text)
