@@ -5,6 +5,13 @@ from Python's audit events, the open descriptors, and the paths that the cell na
 the write counter, nearby folders are searched; another job's change there then counts as the cell's.
 Writes that still have no file are recorded as such. If anything fails, the version has no record, which
 readers must take to mean that the cell may have written anything.
+
+The record has up to three keys, which state/restoring/recompute_risks.py reads: `written` lists paths, `inputs`
+has the size and time of each file that was only read, and `incomplete` says that `written` may lack some.
+
+There are two ways to leave a kind of file out. A file that _is_users() rejects is in neither list, but what
+native code writes to it may stay unexplained, which makes the record incomplete. A file that only _encode()
+omits from the lists still explains the write counter.
 """
 
 from __future__ import annotations
@@ -67,6 +74,7 @@ class FileRecorder:
         return self._record
 
     def _examine(self, roots: list[object], is_plain: bool) -> dict[str, Any]:
+        """Returns the record. Call it once for each cell, since it compares the descriptors."""
         activity = self.activity
         named, places = named_files.find(roots)
         if is_plain and not activity.may_have_written():
@@ -77,6 +85,7 @@ class FileRecorder:
         possible_inputs = {*named, *activity.read_paths(), *descriptors.new_inputs}
         used = regular_files(filter(self._is_users, possible_inputs | descriptors.writable_before))
 
+        # Python's own writes are not filtered by _is_users() yet, so those to caches still explain the counter.
         written = set(activity.written_paths())
         written.update(path for path, status in used.items() if activity.has_changed_in_cell(status))
         written.update(filter(self._is_users, descriptors.changed))
@@ -92,6 +101,7 @@ class FileRecorder:
         return self._encode(written, inputs)
 
     def _encode(self, written: set[str], inputs: Files) -> dict[str, Any]:
+        """Returns the record. All of `written` counts against the write counter, including unlisted files."""
         record: dict[str, Any] = {}
         outputs = sorted(filter(self._is_users, written))
         if outputs:
@@ -120,6 +130,10 @@ class FileRecorder:
         return self._has_other_writes(written)
 
     def _is_users(self, path: str) -> bool:
+        """Returns whether a path may be in the record, as an input or as an output.
+
+        The undo of files shares is_output(), so a rule that concerns only this record does not belong there.
+        """
         if path in self.activity.own_files or path.startswith(self._data):
             return False
         return is_output(path)

@@ -1,4 +1,13 @@
-"""Shows a continued cell's progress. Its code only updates displays, which the interrupted run created."""
+"""Shows a continued cell's progress. Its code only updates displays, which the interrupted run created.
+
+| Display                | Shown again by                         | Caller                              |
+| One with a display ID  | FirstUpdates, at its next update       | continued_output.py                 |
+| A replayed tqdm widget | with_new_bars(), in its old place      | continued_output.py                 |
+| Any other tqdm widget  | show_bars(), which skips replayed ones | running_cell.py, rebuild/attempt.py |
+| A live display of Rich | start_live_displays()                  | running_cell.py                     |
+
+Callers surround these functions with guarded().
+"""
 
 from __future__ import annotations
 
@@ -14,7 +23,7 @@ from reitos.state.common.notices import Notices
 
 _replayed: set[str] = set()  # widgets of with_new_bars(), until show_bars()
 _shown: list[Any] = []  # the widgets of all bars that the cell has shown again; their IDs name their displays
-BAR_WIDTH = 10  # characters, as in tqdm
+BAR_WIDTH = 10  # characters of a bar's text form, as in tqdm; test_autosave_training.py expects that text
 
 
 @contextlib.contextmanager
@@ -54,7 +63,7 @@ def _running_bars() -> list[Any]:
 
 
 def _renew(bar: Any) -> None:
-    """Gives it new widgets, because a client may have discarded the old ones."""
+    """Gives a bar new widgets, because a client may have discarded the old ones."""
     colour, total = bar.colour, bar.total and bar.container.children[1].max
     bar.container = bar.status_printer(bar.fp, total, bar.desc, bar.ncols)
     bar.container.pbar, bar.colour = weakref.proxy(bar), colour
@@ -63,6 +72,7 @@ def _renew(bar: Any) -> None:
 
 
 def _display_of(container: Any, is_live: bool = True) -> Output:
+    """Returns the output that shows a bar as text, and also as a widget if it `is_live`."""
     left, progress, right = container.children
     filled = round(BAR_WIDTH * progress.value / (progress.max or 1))
     text = html.unescape(f"{left.value}|{'█' * filled:{BAR_WIDTH}}|{right.value}").replace("\u2007", " ")
@@ -73,7 +83,7 @@ def _display_of(container: Any, is_live: bool = True) -> Output:
 
 
 def with_new_bars(outputs: list[Output]) -> list[Output]:
-    """For a replay: each running bar takes the place that it had."""
+    """Returns the outputs to replay, with a new widget in the place of each running bar's old one."""
     views = {}
     for bar in _running_bars():
         if (old := bar.container.model_id) in map(widget_of, outputs):
@@ -84,7 +94,7 @@ def with_new_bars(outputs: list[Output]) -> list[Output]:
 
 
 def show_bars() -> None:
-    """Those that no replay has shown."""
+    """Shows the running bars that with_new_bars() has not put into a replay."""
     for bar in _running_bars():
         if bar.container.model_id not in _replayed:
             _renew(bar)
@@ -93,7 +103,10 @@ def show_bars() -> None:
 
 
 def start_live_displays(is_reached: Callable[[object], bool]) -> None:
-    """Rich's, which were running at the savepoint. One that the cell does not reach would never be stopped."""
+    """Starts Rich's displays that were running at the savepoint.
+
+    It skips those that the cell does not reach, because nothing would ever stop them.
+    """
     interrupted = getattr(sys.modules.get("reitos.state.adapters.rich"), "interrupted", {})
     for live in sorted(filter(is_reached, list(interrupted)), key=interrupted.__getitem__):
         del interrupted[live]
@@ -101,8 +114,11 @@ def start_live_displays(is_reached: Callable[[object], bool]) -> None:
 
 
 def take_final_bars() -> list[Output]:
-    """Updates for the cell's end. A notebook that is reopened has only a widget's text, which would still show
-    the savepoint. A bar that has ended becomes text, because its widget does not outlast the kernel."""
+    """Returns a last update for each bar that was shown again, and forgets the bars. For the cell's end.
+
+    A notebook that is reopened has only a widget's text, which would still show the savepoint. A bar that has
+    ended becomes text, because its widget does not outlast the kernel.
+    """
     remaining = [container for container in _shown if container.comm is not None]
     _shown.clear()
     return [_display_of(container, is_live=container.children[1].bar_style not in ("success", "danger"))

@@ -1,4 +1,12 @@
-"""Recognizes the notebook's functions and classes that were defined again, or that have state of their own."""
+"""Recognizes the notebook's functions and classes that were defined again, or that have state of their own.
+
+The answers decide what a variable holds after a later cell has bound it again (variables.py and rerun.py):
+
+- After a redefinition, the variable keeps the savepoint's object, to which instances and frames refer.
+  corrections/redefinitions.py then updates that object, so it must support every kind that is accepted here.
+- A function with closure state that the cell has created before its loop counts as the loop's progress. It wins
+  over a later assignment, which would reset a counter in its closure, unless that followed `%reitos open`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +24,10 @@ def _closure_values(function: types.FunctionType) -> list[object]:
 
 
 def has_closure_state(value: object) -> bool:
-    """Returns whether it is a function that assigns a variable of its closure, or has a container there."""
+    """Returns whether a value is a function that assigns a variable of its closure, or has a container there.
+
+    Only the exact types below count as containers, and the function need not change them.
+    """
     if type(value) is not types.FunctionType or not value.__closure__:
         return False
     if any(type(each) in (list, dict, set) for each in _closure_values(value)):
@@ -27,19 +38,21 @@ def has_closure_state(value: object) -> bool:
 
 def _has_definition(name: str, value: Any) -> bool:
     """Returns whether a value is the notebook's `def name`, also below a decorator."""
-    found = [value]
-    if not kinds.is_immutable(value):  # lru_cache() is assigned instead, which discards the old results
-        found = [attributes.instance_dict(value).get("__wrapped__")]
-    elif type(value) is types.FunctionType:
-        found += _closure_values(value)
+    # A wrapper of lru_cache() counts as immutable and is no function, so the answer for it is False. It is
+    # assigned instead, which discards the results of the old code.
+    candidates = [value]
+    if not kinds.is_immutable(value):  # a decorator may have returned an object
+        candidates = [attributes.instance_dict(value).get("__wrapped__")]
+    elif type(value) is types.FunctionType:  # or a function that has the original in its closure
+        candidates += _closure_values(value)
     return any(type(each) is types.FunctionType and (each.__module__, each.__qualname__) == ("__main__", name)
-               for each in found)
+               for each in candidates)
 
 
 def is_redefinition(name: str, saved: Any, new: Any) -> bool:
     """Returns whether `new` is a later `def` or `class` for `saved`.
 
-    `loss = other_loss` is none: it must not change the function that `loss` was before.
+    `loss = other_loss` is no redefinition: it must not change the function that `loss` was before.
     """
     if is_a(saved, type) and is_a(new, type):
         return all((each.__module__, each.__name__) == ("__main__", name) for each in (saved, new))

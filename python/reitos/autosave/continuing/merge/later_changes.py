@@ -5,6 +5,15 @@ merge() then applies each step of history.py, and changes only the namespace, th
 the savepoint's objects, all of which a failed load reverts. commit() edits the present objects that were kept,
 and cannot fail. In between, doubts.py adds the changes to the plan, which may stop the load. If the load fails,
 abandon() takes the marker out of the kernel's history.
+
+The user learns of the merge in two ways:
+
+- The plan, before a notebook's cell continues. setup/notebook.py passes `outcome` to doubts.py, and sets
+  `explained` to the paths whose lines need consent.
+- `notes`, once the load has succeeded. commit() completes them from `outcome`, without the `explained` paths.
+
+So a fact for the plan is a field of Outcome that doubts.py reads, and any other can be a message in
+`outcome.notes`. merge() and commit() each replace `outcome`, so prepare() writes directly to `notes`.
 """
 
 from __future__ import annotations
@@ -83,11 +92,13 @@ class LaterChanges:
             return
         checkout = self._checkout
         last = checkout.saver.ask("log", limit=0)[0]["head"] or 0
-        is_plain = self._verb != markers.OPEN and not self._request.rerun
+        only_loads = self._verb != markers.OPEN and not self._request.rerun  # the command itself adds no step
         is_unsaved = checkout.saver.off or checkout.queue.complaint
-        if is_plain and not is_unsaved and last in (0, self.head) and not self._request.accepted:
+        # No version is later than the savepoint, and there are no accepted edits for a marker to record.
+        if only_loads and not is_unsaved and last in (0, self.head) and not self._request.accepted:
             return
-        if is_plain and self._request.as_saved and (is_unsaved or checkout.changes.whole):
+        # `--as-saved` leaves the later changes out, so it does not wait for a failing or a complete save.
+        if only_loads and self._request.as_saved and (is_unsaved or checkout.changes.whole):
             return
         version = self._save_present(last)
         if version is None:
@@ -196,7 +207,12 @@ class LaterChanges:
                 outcome.notes.append(message("opened-version-pruned", name=name))
 
     def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
-        """Merges one step, or runs its cells again."""
+        """Merges one step, or runs its cells again.
+
+        They run again after `--rerun`, or if they ran on the opened savepoint, made a change that cannot be
+        located, and pass rerun.may_run_unasked(). Each cell of step.executed() is a version: it has the keys
+        "execution_count" and "status" itself, and its "source" below "cell".
+        """
         if isinstance(step, Opening):
             self._host.namespace.update(self.frames.expose())
             variables.follow(dict(self.frames.holders), set())
@@ -231,6 +247,7 @@ class LaterChanges:
         self.outcome = Outcome()  # it holds the values that were replaced
 
     def _note_kept(self) -> None:
+        """Adds the notes on what was kept, and on the holders of a copy that has missed a change."""
         names = []
         for change in self.outcome.kept:
             name = change.path.label()
@@ -248,6 +265,7 @@ class LaterChanges:
             self.notes.append(message("changed-copy", name=name, holders=abridged(self.outcome.copied[name])))
 
     def _note_conflicts(self) -> None:
+        """Adds a note on what stays as saved, incidental conflicts last. A variable stands for its fields."""
         outcome = self.outcome
         paths = [*outcome.conflicts, *map(FieldPath, sorted(outcome.diverged) + self._process.conflicts)]
         paths.sort(key=lambda path: path in outcome.incidental)

@@ -7,6 +7,16 @@ names (files/later_files.py). The cell takes no further savepoint. If it swallow
 again at the next boundary or top-level statement.
 
 If no running loop can take such a savepoint, or the save fails, the request is dropped with a notice.
+Where a reason to refuse belongs depends on when it is known, and on the kind of run:
+
+| The reason is known                   | It is checked in                                                |
+| Before the cell gets the request      | status/pause_answer.py                                          |
+| When the search for a boundary ends   | RunningCell._abandon_search()                                   |
+| After the save, except in a rank      | Pause.after_save()                                              |
+| After the save, in a script or a rank | ScriptPause._find_obstacle() in script/running/script_pause.py  |
+
+The ranks of a job must all stop or all go on, so they vote in script_pause.py. The vote clears the request
+before after_save() runs, so a check in after_save() does not keep them from stopping.
 """
 
 from __future__ import annotations
@@ -26,7 +36,7 @@ EXPLAIN_AFTER_S = 5  # most obstacles, such as a forward pass, are gone by then
 
 
 class CellPaused(BaseException):
-    """No KeyboardInterrupt, which training code takes as the signal to finish early."""
+    """Ends a paused cell. It is no KeyboardInterrupt, which training code takes as a signal to finish early."""
 
     def _render_traceback_(self) -> list[str]:
         """IPython shows this instead of the frames."""
@@ -34,7 +44,7 @@ class CellPaused(BaseException):
 
 
 class Pause:
-    """Of one cell. For the main thread, except request()."""
+    """The request to pause one cell. For the main thread, except request(), and refuse() in a script."""
 
     def __init__(self, schedule: Schedule, queue: SaveQueue, notices: Notices,
                  on_paused: Callable[[], None]) -> None:
@@ -55,12 +65,14 @@ class Pause:
         self._schedule.pausing = True
 
     def refuse(self, obstacle: str) -> None:
+        """Drops a pending request, and the cell runs on. `obstacle` is a message that completes "because"."""
         if self.is_pending:
             self._schedule.pausing = False
             self.refusal = obstacle
             self._notices.show(message("cell-not-paused", why=obstacle), True)
 
     def explain_delay(self, obstacle: str | None) -> None:
+        """Says why the cell has not paused yet, once for each request, which stays pending."""
         if not self.is_pending or obstacle is None or self._explain_at is None:
             return
         if time.monotonic() >= self._explain_at:
@@ -68,7 +80,10 @@ class Pause:
             self._notices.show(message("cell-not-paused-yet", why=obstacle), False)
 
     def after_save(self, where: str, is_resumable: bool) -> None:
-        """At a boundary. Sets `error` if the cell is to stop."""
+        """Answers a pending request after a save at a boundary. Sets `error` if the cell is to stop.
+
+        If the save has worked but the cell could not continue from it, the request waits for a later boundary.
+        """
         if not self.is_pending:
             return
         if is_resumable and not self._queue.flush(DURABLE_S):
@@ -76,8 +91,8 @@ class Pause:
         elif self._queue.complaint:
             self.refuse(f"saving failed ({self._queue.complaint})")
         elif is_resumable:
-            self.reached.emit()
-        if is_resumable and self.is_pending:
+            self.reached.emit()  # a script does not return from this unless it refuses, so checks come first
+        if is_resumable and self.is_pending:  # nobody has refused
             self.stop(CellPaused(f"stopped {where}"))
 
     def stop(self, error: BaseException) -> None:
