@@ -59,6 +59,20 @@ assert sys.modules["reitos.kernel.current"].keeper.execution.last_name
 print(elsewhere)
 """
 
+CHOOSING = """
+import sys
+sys.modules["reitos.autosave.records.savepoint"] = None  # importing it now fails, as without the extension
+from reitos.script.back import fork_request, of_job
+shown = {"autosave": {"run": {"hash_seed": "7"}, "ranks": {"size": 2}}}
+run = {"id": "1", "name": "a", "kind": "script", "ranks": 1, "lineage": "2", "run_file": None,
+       "history_file": "step" + of_job.FIRST_RANK + ".resume",
+       "savepoints": [{"version": 3, "position": "", "loss": None}]}
+of_job.ask_reitos = lambda *words: shown if words[0] == "show" else run
+of_job.run_file.of_savepoint = lambda described: {"place": "here"}
+print(fork_request._find_source("3 a", "fork.resume", []).hash_seed,
+      of_job._describe_target(run, ".", 3, []).size)
+"""
+
 
 @pytest.fixture
 def cli():
@@ -83,6 +97,12 @@ def test_new_run_omits_heavy_modules(cli):
 def test_only_the_main_thread_imports_our_modules(cli):
     (cli.work / "a.py").write_text(THREADS)
     assert cli(*RUN).out == "[]\n"
+
+
+def test_choosing_a_savepoint_does_not_import_the_engine(cli):
+    """`--fork` and a job's `--from` choose theirs before the extension is built for another Python."""
+    (cli.work / "a.py").write_text(CHOOSING)
+    assert cli(*RUN).out == "7 2\n"
 
 
 def test_installed_adapter_is_loaded_although_the_script_hides_a_standard_module(cli):

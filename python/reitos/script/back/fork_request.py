@@ -72,7 +72,6 @@ def _is_own_file(path: str, other: str | None) -> bool:
 
 def _find_source(request: str, path: str, store_options: list[str]) -> Source:
     """Returns the savepoint for a new fork, whose run file is `path`. Raises Refused."""
-    from reitos.autosave.records.savepoint import Details  # most runs are no forks
     number, _, name = request.partition(" ")
     try:
         run = of_job.ask_reitos("runs", "show", "--json", *store_options, "--", name)
@@ -91,9 +90,8 @@ def _find_source(request: str, path: str, store_options: list[str]) -> Source:
         shown = of_job.ask_reitos("show", run["lineage"], str(version), "--output=json", *store_options)
     except Refused as error:
         raise refuse(request, reason_of(error)) from error
-    details = Details.from_record(shown)
-    assert details is not None
-    seed = details.run.get("hash_seed")
+    # Do not read this with Details. Importing that needs the extension, which command.py provides only later.
+    seed = shown["autosave"].get("run", {}).get("hash_seed")
     if not seed:  # an earlier release took the savepoint
         seed = str(job.hash_entry(os.fsencode(run["history_file"])))
     return Source(request, run["id"], run["name"], run["lineage"], run["history_file"], version,

@@ -127,16 +127,14 @@ def find_target(folder: str, version: int, store_options: list[str]) -> Target:
 
 def _describe_target(run: dict[str, Any], folder: str, version: int, store_options: list[str]) -> Target:
     """Returns the target for a run as `reitos runs show` describes it. Raises Refused."""
-    from reitos.autosave.records.savepoint import Details  # most jobs never go back
     if version not in [savepoint["version"] for savepoint in run["savepoints"]]:
         raise _refuse(version, message("savepoint-not-kept", run=run["id"][:8]))
     path = run["history_file"]
     if os.path.realpath(os.path.dirname(path)) != os.path.realpath(folder):
         raise _refuse(version, message("ranks-started-by-program"))
-    details = Details.from_record(_query(version, "show", run["lineage"], str(version), "--output=json",
-                                         *store_options))
-    assert details is not None
-    record = run_file.of_savepoint(details.run)
+    # Do not read this with Details. Importing that needs the extension, which this Python may not have.
+    details = _query(version, "show", run["lineage"], str(version), "--output=json", *store_options)["autosave"]
+    record = run_file.of_savepoint(details.get("run", {}))
     if "place" not in record:  # an earlier release took it
         record = job.read_json(path) or {}
         if "command" not in record:
@@ -145,7 +143,7 @@ def _describe_target(run: dict[str, Any], folder: str, version: int, store_optio
     name = os.path.basename(path).removesuffix(".resume")
     size = 1
     if name.endswith(FIRST_RANK):
-        size = details.ranks["size"] if details.ranks else 0
+        size = details.get("ranks", {}).get("size", 0)
     return Target(version, name.removesuffix(FIRST_RANK), run["lineage"], size, record["place"], record)
 
 
