@@ -28,8 +28,12 @@ FOLDER_VARIABLE = "REITOS_KEYS"  # tells a scratch process the folder
 # After a leading \b, Python would not search for the literal, but try the pattern at each character.
 PATTERNS = [re.sub(r"^\\b([\w-]+)", r"\1(?<!\\w\1)", pattern) for _, pattern in KEY_FORMATS]
 # Other names than those of job_values.SECRET_OPTION may be settings, so their values must also look like keys.
-SECRET_SETTING = re.compile(r"[\w.+-]*(token|key|secret|passw(or)?d|credentials?)=(?=.*\d)[\w/+=.!@#$%-]{12,}"
-                            r"|[+-]*(\w+\.)*(token|\w*(password|secret|api_?key))=[\w/+=.!@#$%-]{8,}", re.I)
+# Words with separators do not, as in `--model_key facebook/opt-1.3b`. A false match would keep each checkpoint
+# that holds the arguments out of the mirror.
+SECRET_SETTING = re.compile(r"[\w.+-]*(token|key|secret|credentials?)="
+                            r"(?=.*\d)(?=[^_/.-]*$|.*([a-z\d]{16}|\d[a-z]+\d))[\w/+=.!@#$%-]{12,}"
+                            r"|[+-]*([\w-]+\.)*(token|[\w-]*(passw(or)?d|secret|api_?key))=[\w/+=.!@#$%-]{8,}",
+                            re.I)
 
 folder = os.environ.get(FOLDER_VARIABLE, "")  # empty if this process has no data folder
 read_sources: Callable[[], Iterable[str]] = list  # returns the code in which a missing key may be found

@@ -171,6 +171,17 @@ def test_large_log_with_a_printed_key_is_not_carried(rent_script, tmp_path):
     assert holders(machine.work) == ["train.log"]
 
 
+def test_file_with_a_setting_that_is_named_like_a_key_is_carried(rent_script):
+    written = "read = int\nwith open('arguments.json', 'w') as file:\n    print(sys.argv[1:], file=file)"
+    machine = rent_script(SCRIPT.replace("CONSTANTS", written))
+    words = ["model_key=facebook/opt-1.3b", "label_key=cell_type_level_2"]
+    kill(machine, *RUN, "--", *words)
+    assert json.loads((machine.work / "train.resume").read_text())["arguments"] == words
+    machine.replace()
+    assert "step 0" not in machine(*RUN, "--", *words).out
+    assert (machine.work / "arguments.json").read_text() == f"{words}\n"
+
+
 # ---- notebooks ----
 
 SETUP = f'''import hashlib, os
