@@ -221,6 +221,13 @@ def test_printed_keys_of_known_formats_stay_out(cli):
     assert "cell 1 contains a secret (wandb-key)" in cli("pack", "n.ipynb", rc=1).err
 
 
+def test_data_with_a_keys_prefix_inside_a_word_is_packed(cli):
+    files = {"proteins.txt": "MKTASIAKQRQISFVKSHFSRQLEERLG\nASIAKQRQISFVKSHFSRQLEERLG\n",
+             "tasks.txt": "task-" + "0a" * 16, "image.txt": "iVBORw0KAIza" + "Qk9" * 20}
+    record(cli, [f"print(open({name!r}).read())" for name in files], files)
+    assert not json.loads(cli("pack", "n.ipynb", "--json").out)["omitted"]
+
+
 def test_hash_seed_travels_with_the_checkpoints(author, cli):
     cli("unpack", "p.ipynb", "--trust")
     cli.notebook("p/n.ipynb", *map(code, [*CELLS, "print(hash('a'))"]))

@@ -25,8 +25,19 @@ FILE_NAME = re.compile(
 )
 ASSIGNED_LITERAL = re.compile(r"""\b(\w+)["']?\]?[ \t]*[=:][ \t]*["']([^"'\s{$<]{8,})["']""")
 ASSIGNED_VALUE = re.compile(r"""\b(\w+)["']?[ \t]*[=: ][ \t]*["']?([^"'\s,]{8,})""")
-# In a checkpoint, any byte may stand beside a key, so word boundaries do not count.
-FORMATS = [(name, re.compile(pattern.replace(r"\b", "").encode())) for name, pattern in KEY_FORMATS]
+
+
+def _compile_format(pattern: str) -> re.Pattern[bytes]:
+    """Returns the pattern of a key for binary data, in which any byte may stand beside the key.
+
+    A string's length, which precedes it in a checkpoint, may be the code of one letter or digit. Two of those
+    show that a prefix without an underscore is part of other text: a protein, Base64 or `task-` and a digest.
+    """
+    pattern = re.sub(r"^\\b(?!gh|hf)([A-Za-z-]+)", r"\1(?<![A-Za-z0-9]{2}\1)", pattern)
+    return re.compile(re.sub(r"\\b$", "(?![A-Z0-9])", pattern).removeprefix(r"\b").encode())
+
+
+FORMATS = [(name, _compile_format(pattern)) for name, pattern in KEY_FORMATS]
 
 
 class SecretScanner:
