@@ -1,5 +1,6 @@
 """`reitos run` as a container's command. Linux kills all of a PID namespace when its first process exits."""
 
+import json
 import os
 import signal
 import subprocess
@@ -114,6 +115,22 @@ def test_a_deferred_savepoint_outlives_a_crash(cli, form, init):
     finish(start(cli, *FORMS[form], init=init), 128 + signal.SIGSEGV)
     out, _ = finish(start(cli, *FORMS[form], init=init), 0)
     assert out.split() == ["4", "5", "6", "7"]
+
+
+def test_a_store_may_renew_its_keys_after_a_crash(cli, bucket):
+    cli.env.update(bucket.env(), REITOS_MIRROR=bucket.url, REITOS_STATE_AUTOSAVE="600",
+                   AWS_CONFIG_FILE=str(cli.home / "config"))
+    keys = {"Version": 1, "AccessKeyId": cli.env.pop("AWS_ACCESS_KEY_ID"),
+            "SecretAccessKey": cli.env.pop("AWS_SECRET_ACCESS_KEY"),
+            "Expiration": "2001-01-01T00:00:00+00:00"}  # so the store keeps asking for new ones
+    program, log = cli.home / "print-keys", cli.home / "keys.log"
+    program.write_text(f"echo start >> {log}; sleep 0.2; echo end >> {log}; echo '{json.dumps(keys)}'")
+    (cli.home / "config").write_text(f"[default]\ncredential_process = sh {program}\n")
+    late_crash = "__import__('time').sleep(4); ctypes.string_at(0)"  # after RELOAD_US of s3/client.c
+    (cli.work / "train.py").write_text(CRASHING.replace("ctypes.string_at(0)", late_crash))
+    finish(start(cli, *FORMS["script"]), 128 + signal.SIGSEGV)
+    events = log.read_text().split()
+    assert events.count("start") == events.count("end") > 1
 
 
 @pytest.mark.parametrize("form", quick_and_extended(["script", "plain", "command", "retry"], ["script"]))

@@ -173,17 +173,19 @@ static bool may_end_container(void)
     return getppid() == 1 && stat("/proc/self/ns/pid", &st) == 0 && st.st_ino != HOST_PID_NAMESPACE;
 }
 
-/* Sets *is_storing for a process that must finish. Process 1 kills the program's processes, as its
- * exit would, because a store runs for as long as its script does. */
-static void review_leftover(void *is_storing, pid_t pid, pid_t thread, int depth)
+/* Sets *arg to the ID of a process that must finish. Process 1 kills the program's processes, as
+ * its exit would, because a store runs for as long as its script does. It spares a store's
+ * children, such as a credential_process: they are in its session, and are visited after it. */
+static void review_leftover(void *arg, pid_t pid, pid_t thread, int depth)
 {
+    pid_t *store = arg;
     autofree char *path = xasprintf("/proc/%d/comm", pid);
     autobuf struct buf name = BUF_INIT(64);
     if (depth == 0 || thread != pid || fs_read_path(path, name.max, &name, NULL) < 0)
         return;
     if (conf_word("reitos-store\n|reitos-meter\n", buf_str(&name)))
-        *(bool *)is_storing = true;
-    else if (getpid() == 1 && !strstr(buf_str(&name), "reitos"))
+        *store = pid;
+    else if (getpid() == 1 && getsid(pid) != *store && !strstr(buf_str(&name), "reitos"))
         kill(pid, SIGKILL);
 }
 
@@ -191,10 +193,10 @@ static void await_stores(void)
 {
     int64_t deadline_us = sys.mono_us() + STORE_EXIT_US;
     while (sys.mono_us() < deadline_us) {
-        bool is_storing = false;
+        pid_t store = -1; /* getsid() returns 0 for a session from outside the container */
         reap(0, NULL);
-        proc_walk(getpid(), true, review_leftover, &is_storing);
-        if (!is_storing)
+        proc_walk(getpid(), true, review_leftover, &store);
+        if (store < 0)
             return;
         usleep(STORE_POLL_US);
     }
