@@ -14,7 +14,9 @@ WORD_MAX = 15  # characters
 OPTION = "REITOS_STATE_WITHHOLD"
 
 # An environment variable is also withheld for text that would be ordinary in code.
-KNOWN_FORMAT = re.compile("|".join([*known_keys.PATTERNS, r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY-----"
+KNOWN_FORMAT = re.compile("|".join([*known_keys.PATTERNS,
+                                    r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY-----|\beyJ[\w-]+\.[\w-]+\."
+                                    r"|\b(gh[pousr]_|sk-|xox[abprs]-|hf_|glpat-|AIza)[\w-]{0,40}[A-Za-z0-9]{16}"
                                     r"|(?i:\b(password|pwd|accountkey)=[^\s;&])"]))
 PASSWORD_NAME = re.compile(r"PASSW(OR)?D|PASSPHRASE|_PWD$|_PASS$", re.I)
 TOKEN_NAME = re.compile(r"(TOKEN|SECRET|CREDENTIALS?|(API|ACCESS|SECRET|PRIVATE)_?KEY|_PAT)(?![A-Z])", re.I)
