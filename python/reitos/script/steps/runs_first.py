@@ -50,4 +50,6 @@ def main() -> None:
     callers.await_end(list(runs), torchrun_grace.find_allowed_seconds())
     for launcher in launchers:
         if launcher.parent != os.getppid():
+            if signalled == "relayed":  # an inner shell would otherwise start its next step
+                launcher.send(signal.SIGTERM)
             launcher.send(signal.SIGCONT)
