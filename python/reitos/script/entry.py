@@ -15,6 +15,7 @@ import sys
 
 from reitos import programs
 from reitos.patches.patching import Patch
+from reitos.resources import known_keys
 from reitos.script import report
 from reitos.script.back import fork_request, of_job
 from reitos.script.common import dry_run, invocation, job, launch, torchrun_grace
@@ -185,7 +186,7 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
         programs.provide_extension()
     except ImportError as error:
         raise Unprotected(message("python-unsupported", python=sys.executable, why=error)) from error
-    title = shlex.join([called.target, *called.arguments])
+    title = shlex.join([called.target, *known_keys.hide_arguments(called.arguments)])
     member.python = sys.executable
     if task:
         from reitos.script import task_entry  # slow to import

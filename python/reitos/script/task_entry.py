@@ -19,6 +19,7 @@ import sys
 from dataclasses import asdict
 from typing import Any
 
+from reitos.resources import known_keys
 from reitos.script.back import of_job
 from reitos.script.common import job, launch, step_command
 from reitos.script.common.invocation import Invocation
@@ -46,7 +47,7 @@ def _has_savepoints(attempt: Attempt, source: str) -> bool:
 
 def _choose_step(attempt: Attempt, called: Invocation, member: Member, source: str) -> dict[str, Any]:
     """Records task 0 under its step, and returns what the other tasks need for _adopt_step()."""
-    title = shlex.join([called.target, *called.arguments])
+    title = shlex.join([called.target, *known_keys.hide_arguments(called.arguments)])
     with attempt.locked():
         identity = Identity(attempt, called, source)
         choice = Choice(attempt, identity.choose_name(), ".rank0")

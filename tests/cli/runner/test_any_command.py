@@ -286,6 +286,15 @@ while True:
             run.kill()
 
 
+def test_the_line_about_a_skipped_step_has_no_secret_argument(cli):
+    """A job's log often lies in the working folder."""
+    write(cli, {"step.py": STEP, "helper.py": "", "a.in": "",
+                "job.sh": "python step.py a --token SyntheticToken0123\nexit 1"})
+    cli(*RUN, "sh", "job.sh", rc=1)
+    skipped = cli(*RUN, "sh", "job.sh", rc=1)
+    assert skipped.out == "" and "step.py a --token '********'" in skipped.err
+
+
 def test_a_step_is_skipped_while_the_next_extends_its_log(cli):
     write(cli, {"first.py": f"{CUES}\nfor _ in 'ab': save_if(True, 'first')\n"
                             "with open('log', 'w') as log: log.write('head ')\nprint('first')",
@@ -368,8 +377,9 @@ for step in range(3):
     (os.kill, ["./accelerate", "0", "train.py"]),
     (os.kill, ["bash", "-c", "trap 'kill -9 $!; exit 1' TERM; python train.py & wait; touch after"]),
     pytest.param(os.kill, ["sh", "-c", "./accelerate 0 train.py; touch after"], marks=pytest.mark.extended),
+    (os.kill, ["sh", "-c", "sh -c 'python train.py; touch after'; exit"]),
     pytest.param(os.killpg, ["./accelerate", "5", "train.py"], marks=pytest.mark.extended)],
-    ids=["launcher", "trap", "nested", "group"])
+    ids=["launcher", "trap", "nested", "two-shells", "group"])
 def test_a_run_saves_before_its_launcher_acts_on_sigterm(cli, send, command):
     seconds = "7" if send is os.killpg else "0.5"
     write(cli, {"accelerate": IMPATIENT, "train.py": STOPPED_IN_STEP.replace("SECONDS", seconds)})

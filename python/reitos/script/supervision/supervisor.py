@@ -28,6 +28,7 @@ import time
 from reitos import _state
 from reitos.autosave.saving.status import attempts, record_file, stalls
 from reitos.autosave.saving.status.record_file import Record
+from reitos.resources import known_keys
 from reitos.script import report
 from reitos.script.common.notify import notify
 from reitos.script.supervision import outcome
@@ -228,7 +229,8 @@ class Supervisor:
 
     def _notify(self, event: str, text: str) -> None:
         if self._notify_command:
-            name = shlex.join(self._command[self._command.index("--") + 1:] or self._command[-2:-1])
+            words = self._command[self._command.index("--") + 1:] or self._command[-2:-1]
+            name = shlex.join(known_keys.hide_arguments(words))
             notify(self._notify_command, self._data, name, int(time.monotonic() - self._started), text, event)
 
     def _give_up(self, text: str) -> None:
@@ -259,7 +261,8 @@ class Supervisor:
         end = self._command.index("--")
         options = [word for word in self._command[2:end]
                    if not word.startswith(("--from=", "--as-saved", "--apply"))]
-        back = ["reitos", "run", f"--from={finite[-1]['version']}", "--apply", *options, *self._command[end:]]
+        back = ["reitos", "run", f"--from={finite[-1]['version']}", "--apply", *options,
+                *known_keys.hide_arguments(self._command[end:])]
         self._give_up(message("stopped-for-divergence", cause=record["divergence"], command=shlex.join(back)))
 
     def _prepare_retry(self, attempt: Attempt, failure: Failure, number: int) -> bool:
