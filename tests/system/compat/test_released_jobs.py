@@ -96,7 +96,7 @@ def test_finished_run_returns_its_files_on_a_new_machine(reitos):
 
 @with_archives("verdict")
 def test_verdict_and_status_are_listed_and_the_run_continues(reitos):
-    (verdict,) = reitos.data.glob("protection/*")
+    (verdict,) = reitos.data.glob("protection/[0-9a-f]*")  # 0.6.0 also cached passed trials there
     for path in verdict, *reitos.data.glob("run-status/*"):  # they expire, and the fixture grows older
         path.touch()
     (released,) = json.loads((PLACE / "runs.json").read_text())["runs"]
