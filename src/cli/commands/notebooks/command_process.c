@@ -116,7 +116,7 @@ static void await_end(const struct command_process *command, pid_t child, int wi
             return;
         if (number > 0 && number != SIGCHLD)
             relay(command, child, witness, number, end);
-        if (number < 0 && errno == EAGAIN) {
+        if (limit && number < 0 && errno == EAGAIN) {
             command->on_long_run(command->arg);
             limit = NULL;
         }

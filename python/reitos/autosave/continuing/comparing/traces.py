@@ -40,8 +40,9 @@ def _written_by_evaluating(cls: Any) -> set[object]:
 def find(value: object) -> set[object]:
     """Returns the names of the value's traces of use."""
     names: set[object] = set(kinds.rule_for(value).traces_of_use)
+    kind: Any = type(value)
     try:
-        return names | _written_by_evaluating(type(value))
+        return names | _written_by_evaluating(kind)
     except TypeError:  # its metaclass refuses to be hashed
         return names
 
