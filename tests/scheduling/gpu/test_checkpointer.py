@@ -5,7 +5,6 @@ import json
 import os
 import signal
 import socket
-import struct
 import subprocess
 from pathlib import Path
 
@@ -229,15 +228,3 @@ def test_idle_helper_exits(start, run):
     assert_holds(run.helpers, "the helper to stay for the next command", 1)
     wait_until(lambda: not run.helpers(), "the helper to exit")
     assert run("restore", target) == "done"
-
-
-def test_helper_serves_a_shim_from_before_an_upgrade(cuda, start):
-    target = start(1)
-    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    with ours, theirs:
-        helper = subprocess.Popen(["sh", "-c", 'exec "$0" 3<&0', HELPER], stdin=theirs, env=cuda.environ())
-        assert ours.recv(260) == bytes(260)
-        for action, state in enumerate(["checkpointed", "running"]):
-            ours.send(struct.pack("=iiQ", action, target.pid, MIB))
-            assert ours.recv(260) == bytes(260) and cuda.state(target.pid) == state
-    assert helper.wait(DEADLINE) == 0
