@@ -23,7 +23,7 @@ CHECK = "print(loss.device, bool((model.table.cpu() == mark).all()), os.getpid()
 INTACT = "cuda:0 True True "
 PLAIN = f"{MODEL}\nfor _ in range(20):\n    {TRAIN}\n    print(weights(model))"
 # Stands for a large model. It comes from PyTorch's allocator, but is not saved and takes no host memory.
-GROW = "weights = torch.cuda.caching_allocator_alloc({} << 20)"
+GROW = "large = torch.cuda.caching_allocator_alloc({} << 20)"
 
 
 class Student:
@@ -61,7 +61,8 @@ def run_together(students, codes):
 
 @pytest.fixture
 def lab(tmp_path, brokered):
-    lab = GpuLab(tmp_path, gpus=2, torch=True, brokered=brokered, shared=True,
+    # A convolution's gradients depend on the number of threads, which must be that of plain_lines().
+    lab = GpuLab(tmp_path, gpus=2, torch=True, brokered=brokered, shared=True, env={"OMP_NUM_THREADS": "1"},
                  knobs={"memory_mib": GPU_MIB, "context_mib": 32, "handover_ms_per_gib": 45, "computes": True})
     yield lab
     lab.close()
