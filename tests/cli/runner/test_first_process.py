@@ -126,8 +126,16 @@ def test_a_store_may_renew_its_keys_after_a_crash(cli, bucket):
     program, log = cli.home / "print-keys", cli.home / "keys.log"
     program.write_text(f"echo start >> {log}; sleep 0.2; echo end >> {log}; echo '{json.dumps(keys)}'")
     (cli.home / "config").write_text(f"[default]\ncredential_process = sh {program}\n")
-    late_crash = "__import__('time').sleep(4); ctypes.string_at(0)"  # after RELOAD_US of s3/client.c
-    (cli.work / "train.py").write_text(CRASHING.replace("ctypes.string_at(0)", late_crash))
+    (cli.work / "train.py").write_text(f"""import ctypes, time
+{CUES}
+for step in range(3):
+    save_if(step == 0, "early")
+    if step == 1:
+        time.sleep(4)  # longer than RELOAD_US of s3/client.c
+    save_if(step == 1, "late")
+    if step == 2:
+        ctypes.string_at(0)
+""")
     finish(start(cli, *FORMS["script"]), 128 + signal.SIGSEGV)
     events = log.read_text().split()
     assert events.count("start") == events.count("end") > 1
