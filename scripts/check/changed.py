@@ -27,7 +27,8 @@ class Selection:
 
 def read_table() -> list[tuple[str, list[str]]]:
     """Return the pattern and the targets of each row."""
-    rows = [line.split() for line in TABLE.read_text().splitlines() if not line.startswith("#")]
+    text = TABLE.read_text().replace("\n ", " ")  # an indented line continues its row
+    rows = [line.split() for line in text.splitlines() if not line.startswith("#")]
     return [(row[0], row[1:]) for row in rows if row]
 
 
@@ -65,8 +66,8 @@ def select(names: list[str]) -> Selection:
         for target in targets_of(name, table):
             if "/" not in target:
                 selection.stages.add(target)
-            elif (REPO / target).exists():
-                selection.tests.add(target)
+            else:
+                selection.tests.update(str(found.relative_to(REPO)) for found in REPO.glob(target))
         path = PurePosixPath(name)
         if path.suffix in C_SUFFIXES:
             selection.stages.add("unit")

@@ -184,6 +184,11 @@ def changed():
     ("tools/tune/meson.build", "setup style changed-tests", "tools/tune/tests"),
     ("src/clusters/node/removed.c", "setup style unit changed-tests", "tests/clusters"),
     ("tests/system/compat/interface.py", "setup style lint changed-tests", "tests/system/compat"),
+    ("python/reitos/script/ranks/removed.py", "setup style changed-tests",
+     "tests/cli/ranks tests/system/compat/test_released_jobs.py"),
+    ("python/reitos/guest/removed.py", "setup style changed-tests",
+     "tests/cli/runner/test_load_ext.py tests/cli/runner/test_load_ext_secrets.py "
+     "tests/cli/runner/test_load_ext_training.py"),
     ("tests/saving/state/test_removed.py", "setup style", ""),
     ("src/common/base/err.h", "light heavy", ""),
     ("a file without a row", "light heavy", ""),
@@ -199,7 +204,13 @@ def test_every_row_applies_to_a_file_and_names_existing_targets(changed):
     for pattern, targets in changed.read_table():
         assert any(changed.fnmatchcase(file, pattern) for file in files), pattern
         for target in targets:
-            assert target in [*stages, changed.EVERYTHING] or "{" in target or (REPO / target).exists(), target
+            assert target in [*stages, changed.EVERYTHING] or "{" in target or any(REPO.glob(target)), target
+
+
+def test_every_python_package_has_a_row(changed):
+    table = changed.read_table()
+    for name in changed.git("ls-files", "python/reitos/*/__init__.py").splitlines():
+        assert changed.targets_of(name, table) != [changed.EVERYTHING], name
 
 
 def test_a_changed_adapter_selects_its_scenarios(changed):
