@@ -2,6 +2,7 @@
 
 tests/costs.tsv gives costly tests a weight in CPU seconds, and tests/shares.txt says how much of each file's
 weight CI runs. A test without a weight or a share stays in CI, so a new or renamed test is never left out.
+A slow test stays only if its share is 100%; `make check-changed` runs it when a change selects it.
 
 The draw depends only on the tables, the seed and the tests of one file. All workers and stages that collect
 that file therefore agree, and each test runs either in CI or in an extended stage.
@@ -10,9 +11,18 @@ that file therefore agree, and each test runs either in CI or in an extended sta
 import collections
 import random
 from fnmatch import fnmatchcase
+from pathlib import Path
 
 import pytest
 from ledger import file_of
+
+SLOW_CPU_S = 10
+LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlines())
+
+
+def is_light(test):
+    """Returns whether `make check` runs the test with this ID."""
+    return file_of(test) in LIGHT_TESTS or test.partition("[")[0] in LIGHT_TESTS
 
 
 def read_rows(path):
@@ -25,7 +35,7 @@ def read_rows(path):
 def read_weights(path):
     """Returns the weights in tests/costs.tsv, keyed by the tests that have one."""
     rows = [line.split("\t") for line in path.read_text().splitlines() if not line.startswith("#")]
-    return {test: float(weight) for _, weight, test in rows if weight != "-"}
+    return {test: float(weight) for weight, test in rows}
 
 
 class CiShare:
@@ -57,8 +67,10 @@ class CiShare:
         return sorted(ranks, key=ranks.get)
 
     def left_out(self, tests):
-        """Returns those test IDs of one file that CI does not run. At least one test stays."""
-        candidates = [test for test in tests if self.percent_of(test) < 100]
+        """Returns those test IDs of one file that CI does not run. At least one stays, unless all are slow."""
+        optional = [test for test in tests if self.percent_of(test) < 100]
+        slow = [test for test in optional if self.costs[test] >= SLOW_CPU_S]
+        candidates = [test for test in optional if test not in slow]
         seconds = sum(self.costs[test] * self.percent_of(test) / 100 for test in candidates)
         left_out = []
         for test in self.in_drawing_order(candidates):
@@ -66,9 +78,9 @@ class CiShare:
                 seconds -= self.costs[test]
             else:
                 left_out.append(test)
-        if len(left_out) == len(tests):
-            return left_out[1:]
-        return left_out
+        if len(slow) + len(left_out) == len(tests):
+            return slow + left_out[1:]
+        return slow + left_out
 
     def mark(self, items):
         """Marks the pytest items that are not drawn as extended. The tests of `make check` all stay."""

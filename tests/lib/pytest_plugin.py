@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from ci_share import CiShare
+from ci_share import CiShare, is_light
 from cluster import Cluster
 from daemon import Daemon
 from failure_report import FailureReport
@@ -32,7 +32,6 @@ os.environ["SHELL"] = "/bin/bash"  # terminals must not depend on the login shel
 
 CLUSTER_TESTS = "tests/clusters/"
 KUBERNETES_TESTS = "tests/system/kubernetes/"
-LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlines())
 
 
 def pytest_addoption(parser):
@@ -91,7 +90,7 @@ def pytest_collection_modifyitems(config, items):
         if item.nodeid.startswith(KUBERNETES_TESTS):  # the first one also waits for the wheel and the image
             for marker in pytest.mark.kubernetes, pytest.mark.extended, pytest.mark.timeout(1800):
                 item.add_marker(marker)
-        if LIGHT_TESTS & {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]}:
+        if is_light(item.nodeid):
             item.add_marker(pytest.mark.light)
         if shares_a_fixture(item):
             item.add_marker(pytest.mark.sharing)

@@ -300,3 +300,59 @@ def test_generated_reference_follows_its_source(tmp_path, path, old, new, messag
     done = subprocess.run([REPO / "scripts/lint/reference_docs.py"], cwd=tmp_path, text=True, check=False,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     assert done.returncode == 1 and message in done.stdout
+
+
+def commit(tree, *message):
+    subprocess.run(["git", "add", "."], cwd=tree, check=True)
+    subprocess.run(["git", "-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "-q", *message],
+                   cwd=tree, check=True)
+
+
+def write_budgets(tree):
+    subprocess.run([tree / "scripts/lint/budgets.py", "--write"], cwd=tree, check=True)
+
+
+def test_a_budget_counts_code_but_no_comments_or_tests(tree):
+    write_budgets(tree)
+    write(tree, "python/reitos/x.py", '"""' + "word " * 300 + '"""\n' + "# x = 1\n" * 300)
+    write(tree, "src/common/base/x.c", "/* x = 1; */\n" * 300, fmt=False)
+    write(tree, "tools/tune/tests/test_x.py", "x = 1\n" * 300)
+    assert gate(tree, "budgets.py") == (0, "")
+    write(tree, "python/reitos/y.py", 'x = "# text"\n' * 100)
+    status, output = gate(tree, "budgets.py")
+    assert status == 1 and "python/reitos has 303 tokens, and a budget of 200" in output
+
+
+def test_raising_a_budget_takes_a_commit_of_its_own_with_a_reason(tree):
+    write_budgets(tree)
+    commit(tree, "-m", "Start")
+    write(tree, "python/reitos/y.py", "x = 1\n" * 100)
+    write_budgets(tree)
+    commit(tree, "-m", "Grow", "-m", "A reason.")
+    status, output = gate(tree, "budgets.py")
+    assert status == 1 and "may change only" in output
+
+    write(tree, "python/reitos/y.py", "x = 1\n" * 200)
+    commit(tree, "-m", "Grow")
+    write_budgets(tree)
+    commit(tree, "-m", "Raise")
+    status, output = gate(tree, "budgets.py")
+    assert status == 1 and "must say why" in output
+    commit(tree, "--amend", "-m", "Raise", "-m", "A reason.")
+    assert gate(tree, "budgets.py") == (0, "")
+
+    write(tree, "python/reitos/y.py", "")
+    write_budgets(tree)
+    commit(tree, "-m", "Shrink")
+    assert gate(tree, "budgets.py") == (0, "")
+
+
+def test_each_test_file_needs_its_weights(tree):
+    write(tree, "tests/costs.tsv", "# A table\n1.0\ttests/test_a.py::test_it\n0.0\ttests/test_b.py\n")
+    for name in "a", "b":
+        write(tree, f"tests/test_{name}.py", "")
+    assert gate(tree, "weights.py") == (0, "")
+    (tree / "tests/test_b.py").rename(tree / "tests/test_c.py")
+    status, output = gate(tree, "weights.py")
+    assert status == 1
+    assert "tests/test_c.py has no weights" in output and "tests/test_b.py does not exist" in output
