@@ -201,7 +201,7 @@ test('a cell that was paused, continued, killed and continued is not stale', asy
   await lab.run(1);
   await lab.run(2, 'while not os.path.exists("converged"):\n  steps.append(x)\n  time.sleep(0.01)\nprint("done")');
   await awaitSavepoint(false);
-  await page.locator('[data-command="reitos:pause"]').click();
+  await page.locator('.jp-Toolbar [data-command="reitos:pause"]').click();
   await press(offer, 'Continue');
   await offer.waitFor({ state: 'detached' });
   await awaitSavepoint(true);
