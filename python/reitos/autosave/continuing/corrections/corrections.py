@@ -411,7 +411,7 @@ class Corrections:
             draft.notes.append(message("how-to-change-value"))
         for line in lines:
             changes.add(line)
-        name = "the script" if self._host.is_script else f"cell [{self._count}]"
+        name = "the script" if self._host.is_script else "the cell"  # it gets a new number when it continues
         changed_lines.add(changes, name, self.saved_source, self.source)
         if all(change.is_unavoidable for change in changes.changes):  # as after an edit of a comment
             changes.edits.clear()
