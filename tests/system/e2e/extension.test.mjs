@@ -211,7 +211,7 @@ test('a cell that was paused, continued, killed and continued is not stale', asy
   await press(offer, 'Continue');
   await lab.output(2, 'done').waitFor();
   await lab.cell(2).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
-  await lab.edit(1, 'y = x + 2');  // its mark shows that the marks are up to date
+  await lab.edit(1, 'y = 1 + x');  // its mark shows that the marks are up to date
   await lab.cell(1).and(page.locator('[data-reitos-stale*="edited"]')).waitFor();
   assert.equal(await lab.cell(2).getAttribute('data-reitos-stale'), null);
 });
