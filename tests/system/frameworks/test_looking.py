@@ -223,7 +223,7 @@ CHANGES = {
     "pytorch-statistics": ("model.body[1].running_mean.zero_()", LEAVES_OUT),
     "lightning-rate": ("trainer.optimizers[0].param_groups[0]['lr'] = 0.1", SETS_FIELD),
     "trainer-frozen": ("model.transformer.wpe.requires_grad_(False)", SETS_FIELD),
-    "keras-rate": ("model.optimizer.learning_rate = 0.1", REPEATS),
+    "keras-rate": ("model.optimizer.learning_rate = 0.1", LEAVES_OUT),
     "keras-loaded": ("model.layers[-1].set_weights([np.ones((8, 1)), np.ones(1)])", LEAVES_OUT),
 }
 
