@@ -21,11 +21,16 @@ class Gaps(NamedTuple):
     variables: tuple[str, ...] = ()  # that they make
     incomplete: tuple[str, ...] = ()  # all variables that were not saved completely before the cell
     is_inexact: bool = False  # `--inexact` may restore the savepoint
+    # The gaps that a fresh object does not replace exactly, by the names that the user reads. Savepoints of
+    # 0.6.0 and earlier have none.
+    losses: tuple[str, ...] = ()  # hold results, which continuing would lose
+    feeders: tuple[str, ...] = ()  # feed the loop, and cannot be advanced to their saved place
 
     def to_record(self) -> dict[str, Any]:
         return {"why": to_record(self.why), "names": list(self.names), "kinds": list(self.kinds),
                 "cells": list(self.cells), "variables": list(self.variables),
-                "incomplete": list(self.incomplete), "inexact": self.is_inexact}
+                "incomplete": list(self.incomplete), "inexact": self.is_inexact,
+                "losses": list(self.losses), "feeders": list(self.feeders)}
 
     @classmethod
     def from_record(cls, record: dict[str, Any] | None) -> Gaps | None:
@@ -33,7 +38,7 @@ class Gaps(NamedTuple):
             return None
         return cls(from_record(record["why"]), tuple(record["names"]), tuple(record["kinds"]),
                    tuple(record["cells"]), tuple(record["variables"]), tuple(record["incomplete"]),
-                   record["inexact"])
+                   record["inexact"], tuple(record.get("losses", ())), tuple(record.get("feeders", ())))
 
 
 def describe_cells(counts: tuple[int, ...]) -> str:
