@@ -1218,6 +1218,7 @@ TEXTS = {
     "witness-differs": "Differs from the first attempt: in {step}, {difference}.",
     "witness-first-step": "the first repeated step matches",
     "witness-first-steps": "the first {count} repeated steps match",
+    "witness-inexact": "Not verified. {why}",
     "witness-missing": "Not verified: no step after the savepoint was recorded, so there is nothing to compare.",
     "witness-not-needed": "Not verified: no steps were repeated.",
     "witness-not-reached": "Not verified: none of the recorded steps could be compared.",

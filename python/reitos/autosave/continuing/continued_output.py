@@ -10,6 +10,7 @@ from typing import Any
 from reitos.autosave.frames import displays
 from reitos.autosave.frames.transcript import Transcript, display_id_of, widget_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
+from reitos.state.common import deviations
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notice, Notices
 from reitos.wording import losses
@@ -30,6 +31,10 @@ def read_preemption_ticket(metadata: dict[str, Any]) -> dict[str, Any]:
     return ticket if isinstance(ticket, dict) and "preemptions" in ticket else {}
 
 
+def _end_line(line: str, sentences: list[str]) -> str:
+    return losses.join([line, *sentences], " ") if sentences else line
+
+
 class ContinuedOutput:
     """For one run, on the main thread. A script has no transcript."""
 
@@ -44,6 +49,7 @@ class ContinuedOutput:
         self._report_id = os.urandom(8).hex()
         self._clears = 0  # when that was shown
         self._stop_filtering = host.filter_displays(self._updates)
+        deviations.clear()
 
     def _is_in_place(self, autosave: Autosave) -> bool:
         """A command in another cell leaves the earlier output where it is, and so does a move to a job."""
@@ -73,8 +79,10 @@ class ContinuedOutput:
             self._updates.mark_shown(map(display_id_of, outputs))
 
     def _announce(self, autosave: Autosave, notes: list[str]) -> None:
+        inexact = deviations.listed()
+        deviations.show_later_ones(lambda sentence: self._notices.show(sentence, False))
         if read_preemption_ticket(self._metadata):  # the shim shows that
-            if notes := [note for note in notes if code_of(note) not in ROUTINE_CODES]:
+            if notes := [note for note in inexact + notes if code_of(note) not in ROUTINE_CODES]:
                 self._notices.show(losses.join(notes), False, visible_lines=VISIBLE_LINES)
             return
         crash = self._metadata.get(AUTOMATIC)
@@ -84,7 +92,7 @@ class ContinuedOutput:
                 line = message("continuing-at", place=autosave.where, time=autosave.time)
             elif IN_PLACE in self._metadata:  # the cell has a new number
                 line = message("continuing-in-place", savepoint=autosave.describe())
-            text = losses.join([line, *notes, self._source_note])
+            text = losses.join([_end_line(line, inexact), *notes, self._source_note])
             if IN_PLACE in self._metadata and self._transcript:
                 self._heading = [text]
                 self._publish_heading("display_data")
@@ -95,7 +103,7 @@ class ContinuedOutput:
         if crash["crashes"] > 1:
             when = f"{crash['crashes']} times, last {when}"
         line = message("cell-continued-automatically", when=when, reason=crash["reason"], saved=autosave.time)
-        self._report = [line, *notes]
+        self._report = [_end_line(line, inexact), *notes]
         self._clears = self._transcript.count_clears()
         self._publish_report("display_data")
 
@@ -126,6 +134,7 @@ class ContinuedOutput:
 
     def end(self) -> None:
         self._stop_filtering()
+        deviations.clear()
         with displays.guarded(self._notices):
             for bar in displays.take_final_bars():
                 if self._transcript:

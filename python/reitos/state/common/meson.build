@@ -7,6 +7,7 @@ state_files = files(
   'cuda_driver.py',
   'departure.py',
   'descriptor_origins.py',
+  'deviations.py',
   'disk_walk.py',
   'errors.py',
   'event.py',

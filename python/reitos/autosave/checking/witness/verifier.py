@@ -10,6 +10,8 @@ The normal path:
 A difference is reported at once. The run goes on, and its loss is still watched. If that is far worse than the
 witness's, the run is stopped as by a pause. The witness then gets a mark, with which `--apply` overrules that.
 
+A run that is known not to be exact (state/common/deviations.py) is not verified, and only its loss matters.
+
 The comparison ends early, with a result for the steps so far, if a savepoint is forced, a debugger takes over
 the tracing, the next step does not come in time, or our own code fails. Such an error is logged.
 """
@@ -36,7 +38,7 @@ from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verification import CLOSE, DIFFERS, NOT_VERIFIED, PENDING, VERIFIED, Verification
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
-from reitos.state.common import continue_options, names
+from reitos.state.common import continue_options, deviations, names
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.reflection import class_name
 from reitos.state.common.user_code import is_own_module, own_modules
@@ -306,6 +308,10 @@ class Verifier:
         self._publish(_result_of_error(error, self._count_steps()))
 
     def _publish(self, result: Verification, is_shown: bool = True) -> None:
+        inexact = deviations.listed()
+        if inexact and result.state != PENDING and not result.has_stopped:  # the user has been told
+            result = Verification(NOT_VERIFIED, message("witness-inexact", why=inexact[0]), result.steps)
+            is_shown = False
         self._report(result, is_shown)
 
     # ---- at a boundary ----
@@ -325,7 +331,8 @@ class Verifier:
                 self._extend_deadline(old.seconds)
         elif self._losses.has_doubt and observation.await_devices():  # the witness's next step may be far off
             self._watch_loss(observation.read_loss(levels, self._witness.loss_name)[1], levels)
-        is_settled = self._has_changes and self._comparison.first_difference is not None
+        is_expected = self._has_changes or bool(deviations.listed())
+        is_settled = is_expected and self._comparison.first_difference is not None
         if is_settled and self._passes[route] >= NEAR_STEPS:  # positions may have changed too
             self._waiting.clear()
         if not self._waiting and not self._losses.has_doubt:
