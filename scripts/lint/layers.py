@@ -42,6 +42,7 @@ LAYERS = {
         "wire": "base",
         "meta": "base wire",
         "proc": "base",
+        "audit": "",  # loaded into users' processes: libc only
     },
     "src/saving": {
         "store": "base",
@@ -91,12 +92,11 @@ LAYERS = {
                         "footprint broker runs cli/core cli/runner cli/proxy cli/provision",
     },
     "tools": {
-        "common/audit": "",  # loaded into users' processes: libc only
         "common/plot": "base",
         "compare/diff": "base store state values",
         "compare/commands": f"{COMMAND} store state mirror history cli/runner compare/diff",
         "repeat/commands": f"{COMMAND} shimc cli/runner compare/commands",
-        "impact/trace": "common/audit",  # likewise
+        "impact/trace": "audit",  # loaded into users' processes
         "impact/tracer": "impact/trace",
         "impact/analysis": "base impact/trace",
         "impact/commands": f"{COMMAND} impact/trace impact/analysis",

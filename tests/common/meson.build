@@ -25,6 +25,7 @@ unit_tests += {
   'tests/common/wire/test_zmq_uv.c': wire,
 }
 fuzz_targets += {
+  'tests/common/audit/fuzz_program.c': audit_program,
   'tests/common/base/fuzz_conf.c': base,
   'tests/common/base/fuzz_json5.c': base,
   'tests/common/base/fuzz_table.c': base,

@@ -1,8 +1,8 @@
-/* Interposes a libc function as tools/common/audit does, and lists the hook for attach.c. */
+/* Interposes a libc function as src/common/audit does, and lists the hook for attach.c. */
 #ifndef REITOS_TRACE_HOOK_H
 #define REITOS_TRACE_HOOK_H
 
-#include "common/audit/hook.h"
+#include "audit/hook.h"
 
 struct trace_hook {
     const char *name;

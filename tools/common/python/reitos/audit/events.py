@@ -1,4 +1,4 @@
-"""Reads the event log of libreitos-audit.so (tools/common/audit/log.h). Worker processes use it too."""
+"""Reads the event log of libreitos-audit.so (src/common/audit/log.h). Worker processes use it too."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@
 #include <dlfcn.h>
 #include <stdlib.h>
 
-#include "common/audit/log.h"
+#include "audit/log.h"
 
 /* Returns libc's definition of `name`, cached in *slot. Aborts if there is none. */
 static inline void *hook_find_next(void *_Atomic *slot, const char *name)

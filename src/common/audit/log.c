@@ -1,5 +1,5 @@
 /* System calls are made directly here, because libc's wrappers lead back into the hooks. */
-#include "common/audit/log.h"
+#include "audit/log.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -12,6 +12,8 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
+
+#include "audit/keeping.h"
 
 #define SEEN_SLOTS (1U << 20)
 #define EVENT_WORDS (1U << 25) /* 256 MiB, allocated only as they are used */
@@ -52,11 +54,6 @@ static bool is_duplicate(enum audit_kind kind, const char *text)
     return atomic_exchange(&shared->seen[(hash ^ hash >> 32) % SEEN_SLOTS], hash) == hash;
 }
 
-static int64_t to_nanoseconds(struct timespec t)
-{
-    return (int64_t)((uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec);
-}
-
 static void append_event(enum audit_kind kind, const char *text, const struct stat *st)
 {
     size_t len = strnlen(text, PATH_MAX), words = (sizeof(struct event) + len + 8) / 8;
@@ -70,8 +67,8 @@ static void append_event(enum audit_kind kind, const char *text, const struct st
     event->tag = thread_tag;
     event->size = (uint64_t)st->st_size;
     event->inode = st->st_ino;
-    event->mtime_ns = to_nanoseconds(st->st_mtim);
-    event->ctime_ns = to_nanoseconds(st->st_ctim);
+    event->mtime_ns = audit_nanoseconds(st->st_mtim);
+    event->ctime_ns = audit_nanoseconds(st->st_ctim);
     memcpy(event->text, text, len);
     event->bytes = (uint32_t)words * 8;
 }

@@ -8,7 +8,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "common/audit/hook.h"
+#include "audit/hook.h"
 
 #define ADDRESS_MAX 128
 

@@ -9,8 +9,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "common/audit/hook.h"
-#include "common/audit/program.h"
+#include "audit/hook.h"
+#include "audit/program.h"
 
 #define INTERPRETERS_MAX 5 /* Linux follows no longer chain of scripts */
 #define ARGUMENTS_MAX 256  /* of execl */

@@ -1,4 +1,4 @@
-#include "common/audit/program.h"
+#include "audit/program.h"
 
 #include <elf.h>
 #include <string.h>
