@@ -118,7 +118,7 @@ static void append(struct call *call, int kind, const char *path, const struct s
 
 static bool read_real_path(int dir, const char *path, char out[AUDIT_PATH_MAX])
 {
-    char link[32];
+    char link[40];
     long fd = syscall(SYS_openat, dir, path, O_PATH | O_CLOEXEC);
     if (fd < 0)
         return false;
