@@ -20,7 +20,7 @@ import shutil
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from reitos.autosave.files.kept_copies import KeptCopies
+from reitos.autosave.files import kept_copies
 from reitos.carry import contents
 from reitos.carry.manifest import FILE, FOLDER, LINK, Item, Manifest
 from reitos.carry.path_rules import PathRules
@@ -119,7 +119,7 @@ class Arrival:
             copy.write_bytes(content)
 
     def _keep_later(self, path: str) -> None:
-        kept = KeptCopies((), (), "").name_for(path)
+        kept = kept_copies.name_for(path)
         shutil.copy2(path, kept, follow_symlinks=False)
         self.kept.append(kept)
 

@@ -10,7 +10,6 @@ sys.path.insert(0, str(BUILD / "python"))
 
 from reitos.autosave.files import file_clock
 from reitos.autosave.files.events import ALL_BYTES
-from reitos.autosave.files.kept_copies import KeptCopies
 from reitos.autosave.files.undo_steps import StepFinder
 from reitos.autosave.files.rewind import Rewind
 from reitos.autosave.files.undo_log import UndoLog
@@ -21,6 +20,7 @@ from reitos.script.ranks.shared_undo import merge
 def file(tmp_path, monkeypatch):
     monkeypatch.setattr(UndoLog, "notes_times", True)
     (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
     (tmp_path / "work/log").write_text("saved\n")
     return tmp_path.resolve() / "work/log"
 
@@ -39,8 +39,9 @@ def undo(file, logs):
     """Returns the obstacles, and the texts of the files by name."""
     changes = merge([(log.folder, log.changes) for log in logs])
     plan = StepFinder(changes, logs[0].folder, {}, lambda: False).run()
-    Rewind(plan, changes, logs[0].folder, KeptCopies((), (), ""), lambda change: None).run()
-    return list(plan.obstacles.values()), {path.name: path.read_text() for path in file.parent.iterdir()}
+    Rewind(plan, changes, logs[0].folder, lambda change: None).run()
+    texts = {path.name: path.read_text() for path in file.parent.rglob("*") if path.is_file()}
+    return list(plan.obstacles.values()), texts
 
 
 def end(logs):

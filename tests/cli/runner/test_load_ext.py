@@ -138,7 +138,7 @@ def test_continuing_after_run_all_on_a_new_machine(machine, tmp_path, mirror_is_
     assert kernel.run(f"{CHECK}\nprint(run_id, note)") == f"True True\n{run_id} new"
     assert (machine.work / "run.txt").read_text().strip() == run_id
     assert (machine.work / "steps.csv").read_text() == "".join(f"{step} data\n" for step in range(10))
-    kept = {path.name: path.read_text() for path in machine.work.glob("*.after-savepoint")}
+    kept = {path.name: path.read_text() for path in machine.work.glob(".after-savepoint/*")}
     assert kept.keys() == {"run.txt.after-savepoint", "steps.csv.after-savepoint"}
     assert kept["steps.csv.after-savepoint"] == "0 data\n1 data\n"
 

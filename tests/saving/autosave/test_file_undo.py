@@ -335,14 +335,14 @@ def install():
     import os, signal
     from reitos.autosave.files import rewind
     start, left = rewind.Rewind.__init__, [{steps}]
-    def init(self, plan, changes, folder, kept, announce):
+    def init(self, plan, changes, folder, announce):
         def announce_and_die(change):
             announce(change)
             left[0] -= 1
             if left[0] < 0 and not os.path.exists('.cache'):
                 os.mkdir('.cache')
                 os.kill(os.getpid(), signal.SIGKILL)
-        start(self, plan, changes, folder, kept, announce_and_die)
+        start(self, plan, changes, folder, announce_and_die)
     rewind.Rewind.__init__ = init
 """
 

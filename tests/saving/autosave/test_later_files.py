@@ -1,5 +1,6 @@
 """A continued or paused run destroys no file, and its undo logs leave the disk to the user's files."""
 
+import os
 import re
 import shutil
 import tempfile
@@ -45,6 +46,12 @@ def elsewhere():
     """A folder on another file system."""
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
         yield Path(folder)
+    shutil.rmtree(kept_for(Path(folder)), ignore_errors=True)
+
+
+def kept_for(elsewhere):
+    """Returns where the files of that folder are kept."""
+    return elsewhere.parent / f".after-savepoint-{os.geteuid()}" / elsewhere.name
 
 
 def loop(body="pass", after=""):
@@ -85,7 +92,7 @@ def test_going_back_without_a_log_keeps_every_result_once(nb, elsewhere, name):
            f"def save(n):\n    path = f'{{args.out}}/{{n}}'; {WRITES[name]}")
     nb.run(loop(after="for n in range(120): save(n)"))
     nb.run(prepare_going_back(nb))
-    assert len(holding(elsewhere, "first")) == 120
+    assert len(holding(kept_for(elsewhere), "first")) == 120
     assert len(holding(elsewhere, "other")) == len(list((elsewhere / "run").iterdir())) == 120
 
 
@@ -131,7 +138,7 @@ def test_going_back_keeps_a_childs_result_below_a_prefix(nb, elsewhere):
     nb.run(f"args = argparse.Namespace(out='{elsewhere}/run-')")
     nb.run(loop(after="os.system(f'mkdir -p {args.out}1; echo {word} > {args.out}1/model')"))
     nb.run(prepare_going_back(nb))
-    assert len(holding(elsewhere, "first")) == len(holding(elsewhere, "other")) == 1
+    assert len(holding(kept_for(elsewhere), "first")) == len(holding(elsewhere, "other")) == 1
 
 
 def test_going_back_skips_results_that_vanish_during_the_copying(nb):
@@ -147,12 +154,18 @@ def test_going_back_skips_results_that_vanish_during_the_copying(nb):
 def test_outermost_folder_can_be_removed_with_a_later_file_in_it(nb, elsewhere):
     nb.run_until_killed(loop("kill_if(i == 4)", f"shutil.rmtree('{elsewhere}')"))
     nb.run(f"write('{elsewhere}/notes')")
-    kept = elsewhere.with_name(f"_{elsewhere.name}.after-savepoint")
-    try:
-        nb.run("%reitos continue")
-        assert not elsewhere.exists() and len(holding(kept, "first")) == 1
-    finally:
-        shutil.rmtree(kept, ignore_errors=True)
+    nb.run("%reitos continue")
+    assert not elsewhere.exists() and len(holding(kept_for(elsewhere), "first")) == 1
+
+
+def test_listing_of_an_output_folder_finds_no_kept_file(nb, elsewhere):
+    nb.run(f"folders = ['out', '../{nb.folder.name}-out', '{elsewhere}']")
+    nb.run_until_killed(loop("for f in folders: os.makedirs(f, exist_ok=True); write(f'{f}/{i}')\n"
+                             "    kill_if(i == 5)"))
+    nb.run("%reitos continue")
+    assert nb.value("[len(os.listdir(f)) for f in folders]") == "[6, 6, 6]"
+    assert len(holding(nb.folder / ".after-savepoint", "first")) == 4
+    assert len(holding(kept_for(elsewhere), "first")) == 2
 
 
 CLEAN_UPS = {
@@ -172,7 +185,7 @@ def test_pause_returns_a_large_file_on_another_file_system(nb, elsewhere, name):
     nb.run("%reitos continue")
     assert nb.value("found") == "'first'"
     assert not list(elsewhere.rglob("*after-savepoint*"))
-    assert not list(elsewhere.parent.glob(f"_{elsewhere.name}*"))
+    assert not kept_for(elsewhere).exists()
 
 
 def test_pause_returns_the_files_of_a_temporary_directory(nb):
@@ -182,7 +195,8 @@ def test_pause_returns_the_files_of_a_temporary_directory(nb):
            "    found = open(folder + '/check').read(5)", "error")
     nb.run("%reitos continue")
     assert nb.value("found") == "'first'"
-    assert not list(Path("/dev/shm").glob(f"*{Path(nb.value('folder')[1:-1]).name}*"))
+    folder = Path(nb.value("folder")[1:-1])
+    assert not folder.exists() and not kept_for(folder).exists()
 
 
 def test_going_back_is_refused_if_a_childs_result_does_not_fit(small):

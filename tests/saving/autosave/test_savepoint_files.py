@@ -84,10 +84,10 @@ def test_files_equal_those_of_an_undisturbed_run(nb, name):
 def test_removed_rows_are_kept_and_named_after_each_crash(nb, cell):
     nb.run_until_killed(cell.replace("kill_if(i == 8)", "kill_if(i == 8); kill_if(i == 9, 'again')"))
     nb.run_until_killed("%reitos continue")
-    assert "kept in out/a.after-savepoint-2" in nb.shown(nb.run("%reitos continue"))
+    assert "kept in .after-savepoint/out/a.after-savepoint-2" in nb.shown(nb.run("%reitos continue"))
     assert numbers(nb) == [*range(12)]
-    assert numbers(nb, "a.after-savepoint") == [*range(4, 9)]
-    assert numbers(nb, "a.after-savepoint-2") == [*range(4, 10)]
+    assert numbers(nb, "../.after-savepoint/out/a.after-savepoint") == [*range(4, 9)]
+    assert numbers(nb, "../.after-savepoint/out/a.after-savepoint-2") == [*range(4, 10)]
 
 
 @pytest.mark.parametrize("cell", [APPEND, HELD], ids=["reopened", "open"])

@@ -92,9 +92,9 @@ def test_going_back_in_a_finished_run_keeps_its_variables_and_files(nb):
     expected = steps("first", 4) + steps("second", 4, 9)
     assert nb.value("seen") == str(expected) and (nb.folder / "log").read_text().splitlines() == expected
     assert "Files returned to the savepoint" in notice
-    assert (nb.folder / "log.after-savepoint").read_text().splitlines() == steps("first", 4, 9)
+    assert (nb.folder / ".after-savepoint/log.after-savepoint").read_text().splitlines() == steps("first", 4, 9)
     for name in "best.after-savepoint", "check-8.after-savepoint":
-        assert (nb.folder / name).read_text() == "first 8"
+        assert (nb.folder / ".after-savepoint" / name).read_text() == "first 8"
     collect_garbage(nb)
     assert earlier < {each["version"] for each in nb.timeline()}
     version = re.search(r"stay in version (\d+) \(tag before-going-back\)", notice)[1]
@@ -112,7 +112,7 @@ def test_going_back_keeps_a_later_setting_and_can_go_forward_again(nb):
     nb.run("rate = 3")
     assert "Files returned" in nb.shown(nb.run(f"%reitos continue {last}"))
     assert nb.value("seen") == str([1] * 8 + [3])
-    assert {path.read_text() for path in nb.folder.glob("best*")} == {
+    assert {path.read_text() for path in nb.folder.rglob("best*")} == {
         str([1] * 9), str([1] * 4 + [2] * 5), str([1] * 8 + [3])}
 
 
@@ -131,7 +131,7 @@ def test_files_that_cannot_return_are_copied_before_the_cell_overwrites_them(nb)
     nb.run(loop("subprocess.run(['sh', '-c', f'echo {seen[-1]} > weights'])"))
     notice = go_back(nb, 3)
     assert "NOT returned" in notice and "weights.after-savepoint" in notice
-    assert (nb.folder / "weights.after-savepoint").read_text() == "first 8\n"
+    assert (nb.folder / ".after-savepoint/weights.after-savepoint").read_text() == "first 8\n"
     assert (nb.folder / "weights").read_text() == "second 8\n"
 
 

@@ -65,7 +65,7 @@ def test_only_an_unchanged_file_of_an_earlier_arrival_is_replaced(work):
     (work / "b").write_text("edited")
     arrival = bring(b"first", 1)
     assert arrival.conflicts == [f"{work}/b"]
-    assert {path.name: path.read_text() for path in work.iterdir()} == {
+    assert {path.name: path.read_text() for path in work.rglob("*") if path.is_file()} == {
         "a": "first", "a.after-savepoint": "second", "b": "edited"}
 
 

@@ -289,7 +289,7 @@ print(open("best").read(), open("rows").read())
         first.rename(machine.home)
     done = machine(*RUN)
     assert done.out == "3 01234567\n", done.err
-    assert (machine.work / "best.after-savepoint").read_text() == "0"
+    assert (machine.work / ".after-savepoint/best.after-savepoint").read_text() == "0"
 
 
 def test_working_folder_on_a_volume_is_left_to_the_undo(rent):

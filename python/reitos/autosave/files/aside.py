@@ -1,7 +1,4 @@
-"""Puts a file's content under another name, just before a running cell's call would destroy it.
-
-The name is in a hidden folder on the file's own file system, where the cell's listings do not find it: that of
-the working directory, or for a file elsewhere, that of the user's outermost folder above the file.
+"""Gives a file's content a kept name (kept_copies.py), just before a running cell's call would destroy it.
 
 An audit hook cannot replace the call that it precedes, so each method leaves something at the path for that
 call to work on. No method overwrites a kept file, even if several ranks choose the same name. Each raises
@@ -13,55 +10,15 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import pathlib
 import shutil
 from collections.abc import Callable, Iterator
 
-from reitos.autosave.files import databases, events
-from reitos.autosave.files.kept_copies import SUFFIX, unused_name
+from reitos.autosave.files import databases, events, kept_copies
+from reitos.autosave.files.kept_copies import SUFFIX, is_inside
 from reitos.autosave.files.nodes import free_bytes
 from reitos.state.common import locked_files
-from reitos.state.common.ignored_paths import is_shared
 
 Method = Callable[[str, str], None]  # takes the file and its kept name
-
-
-def _is_inside(path: str, folder: str) -> bool:
-    return path.startswith(os.path.join(folder, ""))
-
-
-def _own_folders_above(path: str) -> list[str]:
-    """Returns the user's folders that contain the file and are on its file system, outermost first."""
-    device = os.stat(os.path.dirname(path)).st_dev
-    folders = []
-    for folder in map(str, reversed(pathlib.Path(path).parents)):
-        status = os.stat(folder)
-        is_own = status.st_uid == os.geteuid() and not is_shared(folder)
-        if is_own and status.st_dev == device and SUFFIX not in folder:
-            folders.append(folder)
-    return folders
-
-
-def outermost_removable(path: str) -> str:
-    """Returns the largest folder around the file that clean-up code might remove, or ""."""
-    working = os.path.join(os.getcwd(), "")
-    return next((folder for folder in _own_folders_above(path) if not _is_inside(working, folder)), "")
-
-
-def _places(path: str) -> Iterator[tuple[str, str]]:
-    """Yields each folder that might keep the file, best first, with the folder whose tree it repeats."""
-    working = os.getcwd()
-    if _is_inside(path, working):
-        yield os.path.join(working, SUFFIX), working
-    own = _own_folders_above(path)
-    for folder in own:
-        yield os.path.join(folder, SUFFIX), folder
-    for folder in *own, os.path.dirname(path):
-        parent, name = os.path.split(folder)
-        if not is_shared(folder) and not os.path.ismount(folder):  # the disk around a volume may not last
-            yield os.path.join(parent, f"_{name}{SUFFIX}"), folder
-    yield os.path.join(os.path.dirname(path), f"{SUFFIX}-{os.geteuid()}"), os.path.dirname(path)
-    yield os.path.join(working, SUFFIX), os.sep
 
 
 def keep(path: str, methods: list[Method], announce: Method, label: str = "", leaving: str = "") -> str:
@@ -72,16 +29,15 @@ def keep(path: str, methods: list[Method], announce: Method, label: str = "", le
     """
     failure = OSError(errno.EACCES, "no folder can keep it")
     for method in methods:
-        for place, top in _places(path):
-            if leaving and _is_inside(place, leaving):
+        for place, top in kept_copies.places(path):
+            if leaving and is_inside(place, leaving):
                 continue
-            if _is_inside(path, place):  # the cell is deleting that folder too
+            if is_inside(path, place):  # the cell is deleting that folder too
                 leaving = os.path.dirname(place)
                 continue
-            relative = os.path.relpath(path, top).removeprefix(SUFFIX + os.sep).removesuffix(SUFFIX)
-            kept = unused_name(os.path.join(place, relative + label))
+            kept = ""
             try:
-                _make_folders(place, kept)
+                kept = kept_copies.name_in(place, top, path, label)
                 if method in (rename, link):
                     announce(path, kept)
                 method(path, kept)
@@ -91,13 +47,6 @@ def keep(path: str, methods: list[Method], announce: Method, label: str = "", le
             else:
                 return kept
     raise failure
-
-
-def _make_folders(place: str, kept: str) -> None:
-    os.makedirs(place, 0o700, exist_ok=True)
-    if is_shared(os.path.dirname(place)) and os.lstat(place).st_uid != os.geteuid():
-        raise PermissionError(errno.EACCES, f"{place} belongs to another user")
-    os.makedirs(os.path.dirname(kept), exist_ok=True)
 
 
 def remove_empty_folders(kept: str) -> None:

@@ -1,83 +1,102 @@
-"""Chooses the names under which an undo keeps what the cell wrote after its savepoint."""
+"""Chooses where a file is kept when an attempt would destroy it, or an undo takes it away.
+
+A kept file must not pass for the program's data. It therefore lies in a hidden folder outside the folder of its
+original, below a path that repeats the original's, and its name ends differently. The hidden folder is on the
+file's own file system if possible, so that keeping is a rename and takes no space.
+"""
 
 from __future__ import annotations
 
+import collections
+import contextlib
+import errno
 import itertools
 import os
 import pathlib
-import re
-from collections.abc import Collection
+import stat
+from collections.abc import Iterable, Iterator
+
+from reitos.autosave.files.nodes import free_bytes
+from reitos.state.common import mark
+from reitos.state.common.ignored_paths import is_shared
 
 SUFFIX = ".after-savepoint"
-USES_ENTRIES = re.compile(r"\b(listdir|scandir|r?glob|iglob|iterdir|walk|rmdir|removedirs)\(")
+NAME_BYTES_MAX = 220  # leaves space for the suffix and a number
+FREE_SHARE = 2  # copies take at most half of the free space
+REMEMBERED_MAX = 100
+
+# The names that this process has given out last, for the run's status. Some may not have been used after all.
+recent: collections.deque[str] = collections.deque(maxlen=REMEMBERED_MAX)
 
 
-def _disguised(path: str, is_folder: bool) -> str:
-    """Libraries find files by name: Trainer each folder checkpoint-*, TensorBoard each *tfevents*."""
+def is_inside(path: str, folder: str) -> bool:
+    return path.startswith(os.path.join(folder, ""))
+
+
+def _can_keep(folder: str, device: int) -> bool:
+    return SUFFIX not in folder and os.access(folder, os.W_OK) and os.stat(folder).st_dev == device
+
+
+def places(path: str) -> Iterator[tuple[str, str]]:
+    """Yields each hidden folder that might keep the file, best first, with the folder whose tree it repeats."""
+    working = os.path.abspath(mark.script_folder)  # a script may have changed into its output folder
+    of_working = os.path.join(working, SUFFIX), working if is_inside(path, working) else os.sep
+    parents = [str(folder) for folder in pathlib.Path(path).parents if folder.exists()]
+    device = os.stat(parents[0]).st_dev
+    if _can_keep(working, device):
+        yield of_working
+    for folder in reversed(parents):
+        if not _can_keep(folder, device):
+            continue
+        # Where the outputs lie at the top of a volume, only a copy on another disk is out of their listing.
+        if folder == os.path.dirname(path) and not is_shared(folder) and _fits(path, working):
+            break
+        yield os.path.join(folder, f"{SUFFIX}-{os.geteuid()}"), folder
+    yield of_working
+
+
+def _fits(path: str, folder: str) -> bool:
+    size = os.path.getsize(path) if os.path.isfile(path) else 0
+    return os.access(folder, os.W_OK) and size <= free_bytes(folder) // FREE_SHARE
+
+
+def unused_name(path: str) -> str:
+    """Returns a free name beside `path`."""
     folder, name = os.path.split(path)
-    return os.path.join(folder, "_" * is_folder + name.replace("tfevents", "tf-events"))
-
-
-def _is_in_store(path: str) -> bool:
-    """MLflow takes each file in the folder of a run for a metric, a parameter or a tag."""
-    return any(os.path.exists(folder / "meta.yaml") for folder in pathlib.Path(path).parents)
-
-
-def _unused(path: str) -> str:
-    names = itertools.chain([path], (f"{path}-{number}" for number in itertools.count(2)))
+    name = os.fsdecode(os.fsencode(name)[:NAME_BYTES_MAX])
+    first = os.path.join(folder, name + SUFFIX)
+    names = itertools.chain([first], (f"{first}-{number}" for number in itertools.count(2)))
     return next(name for name in names if not os.path.lexists(name))
 
 
-def _with_suffix(path: str) -> str:
-    """Shortens a name that would be too long for the file system."""
-    folder, name = os.path.split(path)
-    return os.path.join(folder, os.fsdecode(os.fsencode(name)[:220]) + SUFFIX)
+def name_in(place: str, top: str, path: str, label: str = "") -> str:
+    """Returns a free name for the file in one of its places(), and makes its folders. Raises OSError."""
+    os.makedirs(place, 0o700, exist_ok=True)
+    is_public = os.stat(os.path.dirname(place)).st_mode & stat.S_ISVTX
+    if is_public and os.lstat(place).st_uid != os.geteuid():
+        raise PermissionError(errno.EACCES, f"{place} belongs to another user")
+    relative = os.path.relpath(path, top).removeprefix(SUFFIX + os.sep).removesuffix(SUFFIX)
+    # Recursive searches enter hidden folders, and find TensorBoard's files and Trainer's folders by name.
+    relative = relative.replace("tfevents", "tf-events").replace("checkpoint-", "_checkpoint-")
+    kept = unused_name(os.path.join(place, relative + label))
+    os.makedirs(os.path.dirname(kept), exist_ok=True)
+    recent.append(kept)
+    return kept
 
 
-def unused_name(path: str, is_folder: bool = False) -> str:
-    """Returns a free name for a kept copy, beside `path`."""
-    return _unused(_with_suffix(_disguised(path, is_folder)))
+def name_for(path: str) -> str:
+    """Returns a free name in the best place that can be made, perhaps on another disk. Raises OSError."""
+    *better, last = places(path)
+    for place, top in better:
+        with contextlib.suppress(OSError):
+            return name_in(place, top, path)
+    return name_in(*last, path)
 
 
-class KeptCopies:
-    """leaving: the folders that the undo removes. used: those that the cell has listed, renamed or replaced.
-
-    A copy lies beside its file. If the cell would find it there and take it for its own, or needs the folder
-    to be empty, it lies in a hidden folder of the working directory instead.
-    """
-
-    def __init__(self, leaving: Collection[str], used: Collection[str], source: str) -> None:
-        self._leaving, self._used = leaving, used
-        self._uses_any = bool(USES_ENTRIES.search(source))
-        self._moved: dict[str, str] = {}  # folder that leaves -> where its files are kept
-
-    def name_for(self, path: str, is_folder: bool = False) -> str:
-        """An unused name on the same file system. Its folder exists afterwards."""
-        folder = os.path.dirname(path)
-        if folder in self._leaving:
-            if folder not in self._moved:
-                self._moved[folder] = self.name_for(folder, is_folder=True)
-                os.mkdir(self._moved[folder], os.stat(folder).st_mode | 0o700)
-            return _unused(_disguised(os.path.join(self._moved[folder], os.path.basename(path)), is_folder))
-        if self._uses_any or folder in self._used or _is_in_store(path):
-            folder = self._hidden_folder(folder)
-        return unused_name(os.path.join(folder, os.path.basename(path)), is_folder)
-
-    def summarize(self, copies: list[str]) -> list[str]:
-        """For a notice: a folder that holds only copies stands for them, if they are several."""
-        for folder in sorted([os.path.join(os.getcwd(), SUFFIX), *self._moved.values()], key=len):
-            inside = {copy for copy in copies if copy.startswith(folder + os.sep)}
-            if len(inside) > 1:
-                copies = [folder if copy in inside else copy for copy in copies]
-        return copies
-
-    @staticmethod
-    def _hidden_folder(folder: str) -> str:
-        top = os.getcwd()
-        is_below = (folder + os.sep).startswith(os.path.join(top, ""))
-        if not is_below or os.stat(folder).st_dev != os.stat(top).st_dev or not os.access(top, os.W_OK):
-            return folder
-        hidden = os.path.join(top, SUFFIX, os.path.relpath(folder, top))
-        os.makedirs(os.path.join(top, SUFFIX), 0o700, exist_ok=True)
-        os.makedirs(hidden, exist_ok=True)
-        return os.path.normpath(hidden)
+def summarize(names: Iterable[str], count_max: int) -> list[str]:
+    """Returns the kept names without repeats. If they are too many, their hidden folders stand for them."""
+    unique = list(dict.fromkeys(names))
+    if len(unique) <= count_max:
+        return unique
+    parts = (name.partition(SUFFIX) for name in unique)
+    return list(dict.fromkeys(start + suffix + rest.partition(os.sep)[0] for start, suffix, rest in parts))

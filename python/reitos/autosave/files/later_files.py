@@ -24,7 +24,7 @@ from collections.abc import Iterable, Iterator
 from reitos.autosave.files import aside
 from reitos.autosave.files.events import CONNECT, REMOVE, RENAME, WRITE, Change, Effect
 from reitos.autosave.files.gaps import Gaps
-from reitos.autosave.files.kept_copies import SUFFIX
+from reitos.autosave.files.kept_copies import FREE_SHARE, SUFFIX
 from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
@@ -34,7 +34,6 @@ from reitos.wording.losses import Note
 from reitos.wording.messages import message
 
 PAUSED = ".paused"  # in the name of a file that was kept from clean-up code
-FREE_SHARE = 2
 
 
 class FileNotKept(BaseException):
@@ -254,8 +253,7 @@ class LaterFiles:
                 continue
             label = self._label(path, node)
             try:
-                self._precautions[path] = aside.keep(path, [aside.link, aside.copy], self._announce, label,
-                                                     leaving=aside.outermost_removable(path))
+                self._precautions[path] = aside.keep(path, [aside.link, aside.copy], self._announce, label)
             except OSError as error:
                 self._on_failure(path, error, is_repeated=False)
 

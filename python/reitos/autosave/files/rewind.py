@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import shutil
 from collections.abc import Callable, Iterable
 
-from reitos.autosave.files import aside, databases
+from reitos.autosave.files import aside, databases, kept_copies
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
-from reitos.autosave.files.kept_copies import SUFFIX, KeptCopies
-from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, is_folder, node_at
+from reitos.autosave.files.kept_copies import SUFFIX
+from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, node_at
 from reitos.autosave.files.undo_steps import CUT, UndoSteps, kept_link
 from reitos.autosave.files.records import UNSEEN_WRITER, Changes, Original
 from reitos.state.common.ignored_paths import is_shared
@@ -42,10 +43,10 @@ def _outermost(paths: list[str], folders: set[str]) -> list[str]:
 class Rewind:
     """log_folder: where the copies and links are. announce(change) is called before each step."""
 
-    def __init__(self, steps: UndoSteps, changes: Changes, log_folder: str, kept: KeptCopies,
+    def __init__(self, steps: UndoSteps, changes: Changes, log_folder: str,
                  announce: Callable[[Change], None]) -> None:
         self._steps, self._changes, self._log_folder = steps, changes, log_folder
-        self._kept_copies, self._announce = kept, announce
+        self._announce = announce
         self._homes = {inode: list(paths) for inode, paths in steps.homes.items()}
         self._spare: dict[str, list[str]] = {}  # inode -> names of it that must go, and may be renamed
         self._kept: list[str] = []
@@ -73,7 +74,7 @@ class Rewind:
 
     def notices(self, other_copies: Iterable[str] = ()) -> list[str]:
         steps = self._steps
-        copies = self._kept_copies.summarize([*self._kept, *other_copies])
+        copies = kept_copies.summarize([*self._kept, *other_copies], 1)
         kept = message("later-writes-kept", paths=_list(copies)) if copies else ""
         folders = {path for path, node in (*steps.vacate.items(), *steps.fill.items()) if node.kind == FOLDER}
         if not steps.obstacles:
@@ -108,14 +109,14 @@ class Rewind:
 
     def _set_aside(self, path: str) -> None:
         """Ends the log's record of the file: a kept copy is the user's."""
-        kept = self._kept_copies.name_for(path, is_folder(node_at(path)))
+        kept = kept_copies.name_for(path)
         sidecars = [suffix for suffix in databases.SIDECARS if os.path.lexists(path + suffix)]
         is_database = path in self._changes.names and self._changes.names[path].is_database
         for suffix in sidecars * is_database:
-            os.rename(path + suffix, kept + suffix)
+            shutil.move(path + suffix, kept + suffix)
         if path in self._changes.names:
             self._announce(Change(REMOVE, path))
-        os.rename(path, kept)
+        shutil.move(path, kept)
         self.set_aside[path] = kept
         self._kept.append(kept)
 
@@ -190,7 +191,7 @@ class Rewind:
             return copy.read()
 
     def _keep(self, path: str, start: int) -> None:
-        kept = self._kept_copies.name_for(path)
+        kept = kept_copies.name_for(path)
         aside.copy(path, kept, start)
         self._kept.append(kept)
 
@@ -214,7 +215,7 @@ class Rewind:
         _set_time(path, original)
 
     def _restore_database(self, path: str, original: Original) -> None:
-        kept = self._kept_copies.name_for(path)
+        kept = kept_copies.name_for(path)
         aside.copy_database(path, kept)
         self._kept.append(kept)
         self._announce(Change(CONNECT, path))

@@ -14,7 +14,6 @@ import os
 from collections.abc import Collection, Iterator
 
 from reitos.autosave.files import aside
-from reitos.autosave.files.kept_copies import KeptCopies
 from reitos.autosave.files.nodes import FILE, Node, free_bytes, survey
 from reitos.autosave.files.undo_steps import UndoSteps
 from reitos.autosave.files.records import OTHER_WRITER, UNSEEN_WRITER, Changes
@@ -63,23 +62,14 @@ def _check_space(files: dict[str, Node]) -> None:
                 raise OSError(errno.ENOSPC, "copies would take over half of the free disk space")
 
 
-def _copy(path: str, names: KeptCopies) -> str:
-    """Returns the name of a new copy. It lies outside any folder that a child process may remove."""
-    if os.path.dirname(path) != os.getcwd():
-        return aside.keep(path, [aside.copy], announce=lambda path, kept: None)
-    kept = names.name_for(path)
-    aside.copy(path, kept)
-    return kept
-
-
-def copy_all(files: dict[str, Node], names: KeptCopies) -> list[str]:
+def copy_all(files: dict[str, Node]) -> list[str]:
     """Returns the names of the copies. Raises NotResumable."""
     copies = []
     try:
         _check_space(files)
         for path in files:
             with _unless_vanished(path):
-                copies.append(_copy(path, names))
+                copies.append(aside.keep(path, [aside.copy], announce=lambda path, kept: None))
     except OSError as error:
         for kept in copies:
             os.unlink(kept)

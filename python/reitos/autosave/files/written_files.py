@@ -49,9 +49,8 @@ from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
-from reitos.autosave.files.kept_copies import KeptCopies
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
-from reitos.autosave.files.nodes import is_folder, node_at
+from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
 from reitos.autosave.files.stored import Written
@@ -765,14 +764,12 @@ class WrittenFiles:
             changes = self.ranks.before_undo(changes, folder if log else None, self.ignored)
         self.rewinding.emit()
         steps = self._find_steps(changes, folder, has_waited, log is not None, goes_back)
-        leaving = {path for path, node in steps.vacate.items() if is_folder(node)}
-        kept = KeptCopies(leaving, {*changes.places[LISTED], *changes.names}, self._source)
-        copies = self._copy_unseen_results(steps, changes, kept) if goes_back else []
+        copies = self._copy_unseen_results(steps, changes) if goes_back else []
         spare_logs.mark_unfinished(self._folder)
         if log:  # its savepoint is the run's last again
             log.set_spare(False)
             self._logs.sort(key=lambda other: other is log)
-        rewind = Rewind(steps, changes, folder, kept, self._record)
+        rewind = Rewind(steps, changes, folder, self._record)
         self._begin_run()
         rewind.run()
         self._later.after_undo(rewind.set_aside)
@@ -791,10 +788,10 @@ class WrittenFiles:
         last = changes.runs[max(changes.runs)]
         return gap._replace(repeated_start_ns=last.start_ns, repeated_end_ns=last.end_ns or gap.end_ns)
 
-    def _copy_unseen_results(self, steps: UndoSteps, changes: Changes, names: KeptCopies) -> list[str]:
+    def _copy_unseen_results(self, steps: UndoSteps, changes: Changes) -> list[str]:
         from reitos.autosave.files import unseen_results
         files = unseen_results.find(steps, changes, seen={*self._opened_paths(), *changes.names})
-        copies = unseen_results.copy_all(files, names)
+        copies = unseen_results.copy_all(files)
         for node in files.values():
             self._later.gaps.release(node)
         return copies

@@ -304,6 +304,9 @@ void runs_print_details(const json_t *run)
     print_field("Launcher", json_get_str(run, "launcher", NULL));
     print_field("Folder", json_get_str(run, "folder", NULL));
     print_field("Host", json_get_str(run, "host", NULL));
+    const json_t *kept = json_object_get(run, "kept");
+    for (size_t i = 0; i < json_array_size(kept); i++)
+        print_field(i ? "" : "Kept", json_string_value(json_array_get(kept, i)));
     putchar('\n');
     runs_print_health(run);
     runs_print_attempts(run);

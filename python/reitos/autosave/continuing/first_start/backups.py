@@ -20,7 +20,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from reitos.autosave.files import events
-from reitos.autosave.files.kept_copies import SUFFIX, KeptCopies
+from reitos.autosave.files.kept_copies import SUFFIX, name_for
 from reitos.autosave.files.nodes import free_bytes
 from reitos.autosave.files.rewind import shown
 from reitos.state.common.ignored_paths import is_followed
@@ -124,7 +124,7 @@ def _put_back(copy: str, path: str) -> None:
 
 def _keep(source: str, path: str) -> str:
     """Copies contents of `path` to where no listing of its folder finds them. Returns that place."""
-    return str(shutil.copy2(source, KeptCopies((), [os.path.dirname(path)], source="").name_for(path)))
+    return str(shutil.copy2(source, name_for(path)))
 
 
 def settle(folder: str) -> list[str]:

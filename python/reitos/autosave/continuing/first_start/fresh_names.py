@@ -10,10 +10,11 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shutil
 from collections.abc import Iterable, Mapping
 
 from reitos.autosave.continuing.first_start.first_view import FirstView, RunOutputs, with_parents
-from reitos.autosave.files.kept_copies import KeptCopies
+from reitos.autosave.files import kept_copies
 
 NUMBER = re.compile(r"[0-9a-f]*\d[0-9a-f]*|\b(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)")
 EVENTS_MARK = ".tfevents."
@@ -131,8 +132,7 @@ def set_aside(paths: list[str]) -> None:
     folders = {path for path in paths if os.path.isdir(path) and not os.path.islink(path)}
     files = {entry.path for folder in folders for entry in os.scandir(folder) if not entry.is_dir()}
     paths = sorted({*paths, *files})
-    kept = KeptCopies(folders, set(map(os.path.dirname, paths)), source="")
     for path in paths:
         if path not in folders and os.lstat(path).st_size:
-            os.rename(path, kept.name_for(path))
+            shutil.move(path, kept_copies.name_for(path))
     remove(paths, {})

@@ -19,11 +19,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 
 from reitos import _state
+from reitos.autosave.files import kept_copies
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames import live_counters, progress
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.status import record_file
 from reitos.autosave.saving.status.attempts import Attempts
+from reitos.autosave.saving.status.launch_command import as_text
 from reitos.autosave.saving.status.pause_answer import PauseAnswer
 from reitos.autosave.saving.status.record_file import Record, RecordFile
 from reitos.autosave.saving.status.stall_report import StallReport
@@ -40,6 +42,7 @@ TICK_S = 1
 HELD_TICKS = 2  # where a position lasts this long, the last sample says at which step a kill came
 HEARTBEAT_S = 30  # readers on other hosts cannot look for the process
 LOCK_S = 5  # a stalled disk may hold up the other thread
+KEPT_MAX = 10  # names of kept files; they must fit into the status file
 GPU_LIBRARIES = "torch", "jax", "tensorflow", "cupy", "numba"
 
 
@@ -90,6 +93,7 @@ class Publisher:
         self._written: Record = {}
         self._written_at = 0.0
         self._last_taken_at = 0.0
+        self._kept: list[str] = []
         self._has_ended = False
         self._has_logged = False
         self._ticked_at = time.monotonic()
@@ -144,6 +148,7 @@ class Publisher:
         is_same_process = all(earlier.get(field) == self._record[field] for field in ("boot", "pid", "birth"))
         if not is_same_process or earlier.get("state") != "stepped-aside":
             file.take_request()  # it was meant for an earlier attempt
+        self._kept += filter(os.path.exists, earlier.get("kept", ()))
         if self.attempts and not self._written:
             self.attempts.take_over(earlier, is_same_process)
 
@@ -157,7 +162,7 @@ class Publisher:
             self._lock.release()
 
     def _write(self, file: RecordFile, **changes: object) -> None:
-        record = {**self._record, "pause": self.pause.describe(), **changes}
+        record = {**self._record, "pause": self.pause.describe(), "kept": self._kept, **changes}
         now = time.time()
         if record != self._written or abs(now - self._written_at) >= HEARTBEAT_S:
             stamped = {**record, "updated_at": now}
@@ -210,6 +215,14 @@ class Publisher:
                 self._sample_savepoint(cell, is_last)
             if line := self._read_output():
                 self._record["last_line"] = line
+            self._sample_kept()
+
+    def _sample_kept(self) -> None:
+        """Adds the files that have been kept since the last sample to those of this and earlier attempts."""
+        names = []
+        while kept_copies.recent:
+            names.append(as_text(kept_copies.recent.popleft()))
+        self._kept = kept_copies.summarize([*self._kept, *names], KEPT_MAX)
 
     def _find_state(self) -> str:
         cell = self.cell
