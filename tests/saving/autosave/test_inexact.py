@@ -73,6 +73,7 @@ def daemon():
 @pytest.fixture
 def nb(daemon, request):
     notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
+    notebook.only_restore()
     notebook.run("import simulator\nworld = simulator.World(3)\nbox, done = [world], []")
     yield notebook
     notebook.close()
@@ -87,6 +88,16 @@ def test_needed_object_is_an_obstacle_until_accepted(nb):
     assert nb.value("done") == "[]"
     assert "results may differ" in nb.shown(nb.run("%reitos continue --apply"))
     assert nb.value("len(done), open('log').read()") == "(6, '012345')"
+
+
+def test_object_with_a_dropped_attribute_is_made_again_by_its_cell(nb):
+    nb.run("%env REITOS_CONTINUE=")
+    nb.run("coach = simulator.Coach(); coach.tracker.engine = simulator.zlib.compressobj()")
+    nb.calm(compared=False)
+    nb.run_until_killed("for i in range(6):\n    coach.tracker.rows.append(i)\n"
+                        "    save_if(i == 2); kill_if(i == 4)")
+    assert "Not restored exactly: coach" not in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("coach.tracker.rows, coach.tracker.engine.flush()[:1]") == "([0, 1, 2, 3, 4, 5], b'x')"
 
 
 def test_dropped_attribute_is_saved_and_its_substitute_leaves_no_folder(nb):

@@ -151,6 +151,24 @@ PROGRAMS = {
             cues(count)
         print("result", logging.getLogger("trainer").level, sys.getrecursionlimit(), numpy.arange(2))
         """,
+    "settings, methods and the umask": """
+        class Settings(dict):
+            def __init__(self, **values):
+                super().__init__(values)
+                self.__dict__ = self
+        class Schedule:
+            rate = staticmethod(lambda: 1)
+            def decay(self): return 1
+        model, settings = Model(), Settings(steps=0)
+        for count in range(12):
+            model.step()
+            settings.steps += 1
+            if count == 1:
+                Schedule.rate, Schedule.decay = staticmethod(lambda: 2), classmethod(lambda cls: 3)
+                os.umask(0o057)
+            cues(count)
+        print("result", settings, Schedule().rate(), Schedule.decay(), os.umask(0o022))
+        """,
     "variables that a running block keeps": """
         import contextlib
         @contextlib.contextmanager
@@ -349,7 +367,7 @@ SOURCES = {
 
 
 @pytest.mark.parametrize("name", SOURCES)
-def test_source_that_would_start_over_is_no_gap(cli, name):
+def test_loop_that_only_maps_has_no_savepoint_with_a_feeder(cli, name):
     first = kill(cli, f"""
         import queue, subprocess, threading
         model, waiting = Model(), queue.Queue(2)
@@ -358,9 +376,9 @@ def test_source_that_would_start_over_is_no_gap(cli, name):
                 waiting.put(item)
         lines = {SOURCES[name]}
         for line in lines:
-            loss = int(line) * model.step()
+            output = int(line) * model.step()
             cues(int(line))
-        print("result", loss)
+        print("result", output)
         """)
     assert "would run its set-up again" not in first.err
     assert results(cli(*RUN).out) == run_plainly(cli)

@@ -148,6 +148,8 @@ class Protection:
             execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, gaps.cells), rebuilds=True)
             if not self._rebuilding.reason:
                 self.warnings.show("gaps", execution.loaded.describe())
+            if gaps.losses:
+                self.warnings.show("losses", message("crash-loses-results", names=abridged(list(gaps.losses))))
         elif why and code_of(why) in DISTRUST_CODES:
             why = ways.name_cells(why, self._rebuilding.cells)
             execution.loaded = Verdict(UNCHECKED, why, rebuilds=True)

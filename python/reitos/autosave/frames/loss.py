@@ -177,6 +177,17 @@ def find(levels: list[Level], chosen: str) -> dict[str, Any] | None:
     return None
 
 
+def is_computed_in(level: Level, loop: ast.stmt) -> bool:
+    """Returns whether one of the level's running loops has a training's loss of its own."""
+    if _is_evaluating(level) or "predict" in level.frame.f_code.co_name:
+        return False
+    if level.definition and built_in.inherited(built_in.trainer_losses,
+                                               type(frame_reader.value_of(level.frame, "self"))):
+        return True
+    words = set(re.findall(r"\w+", ast.unparse(loop)))
+    return any(each.name in words for each in _candidates(level.map.body))
+
+
 def _is_left_by_one_loop(body: Body, variable: str) -> bool:
     """Returns whether a loop assigns the variable, and no later code does, as a validation may."""
     stores = [path for path in body.paths

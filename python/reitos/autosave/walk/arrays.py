@@ -8,6 +8,7 @@ same part of that block. A saved window without a partner is made over the live 
 from __future__ import annotations
 
 import ctypes
+import mmap
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -32,7 +33,7 @@ def _address_of(array: Any) -> int:
 def _block_of(window: Any) -> Any:
     """Returns the array, tensor or buffer that has all the memory of an array."""
     while is_ndarray(window) and (is_ndarray(window.base) or is_tensor(window.base)
-                                  or is_a(window.base, (bytearray, ctypes.Array, memoryview))):
+                                  or is_a(window.base, (bytearray, ctypes.Array, memoryview, mmap.mmap))):
         window = window.base
     return window
 

@@ -151,6 +151,11 @@ def _flatten(values: Iterable[object]) -> Iterator[object]:
             yield value
 
 
+def _is_shared(value: object) -> bool:
+    """Returns whether it is the node of memory that other processes may have mapped."""
+    return isinstance(value, Call) and value.function in (shared_memory.allocate, shared_memory.private_copy)
+
+
 def _makes_value(function: Any) -> bool:
     name = name_of(function)
     if name in VALUE_MAKERS or name[0] in VALUE_MODULES:
@@ -237,12 +242,15 @@ class _Reader:
         """Returns a real object for the base or the type of an array."""
         if not isinstance(value, Node):
             return value
+        if isinstance(value, Make) and value.tag == "memoryview" and value.args[1] == 0:
+            value = value.args[0] if _is_shared(value.args[0]) else value
         if value not in self._buffers:
-            is_shared = isinstance(value, Call) and value.function is shared_memory.allocate
-            real = value.args[2] if isinstance(value, Call) and is_shared else self._build(value)
-            self._buffers[value] = real
-            if is_shared:
-                self.saved.owners[id(real)] = value
+            if _is_shared(value):
+                content = value.args[2 if value.function is shared_memory.allocate else 0]
+                self._buffers[value] = content
+                self.saved.owners[id(content)] = value
+            else:
+                self._buffers[value] = self._build(value)
         return self._buffers[value]
 
 

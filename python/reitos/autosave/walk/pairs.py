@@ -13,13 +13,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
 from reitos.autosave import NotResumable
-from reitos.autosave.walk.graph import ATOMS, Call, Gap, Instance, Make, Node, is_made
+from reitos.autosave.walk.graph import ATOMS, Call, Gap, Instance, Make, Node
 from reitos.state.common.reflection import ABSENT, DICT, cell_content, is_a, is_library_class
 from reitos.state.common.user_code import is_own_module
-from reitos.state.objects import attributes, gaps
+from reitos.state.objects import attributes, gaps, reducers
 
 HANDLE_NAME = re.compile(r"(^|_)(pid|ppid|tid|fd|fileno|handle|port|ptr|pointer|ident)$", re.I)
 ADDRESSES = range(1 << 46, 1 << 48, 8)  # where Linux maps a program's heap and libraries
+METHODS = types.FunctionType, staticmethod, classmethod, property  # which a loop may replace in a class
 
 Part = tuple[object, Any, Any]  # a step of the path, the saved part, and the live one or ABSENT
 
@@ -306,7 +307,7 @@ class Function(Pair):
 
 
 class Class(Pair):
-    """A class with the same name. Its special attributes stay as its definition has made them."""
+    """A class with the same name. Its special attributes, other than methods, stay as they were defined."""
 
     def __init__(self, saved: Make, live: type) -> None:
         super().__init__(saved, live)
@@ -321,7 +322,7 @@ class Class(Pair):
         for name, saved in self._fields.items():
             old = DICT(self.live).get(name, ABSENT)
             is_definition = name.startswith("__") or (old is not ABSENT and hasattr(type(old), "__get__"))
-            if is_definition and not (is_made(saved, "function") and type(old) is types.FunctionType):
+            if is_definition and type(old) not in METHODS:
                 continue
             new = builder.slot(saved, old)
             if new is not old:
@@ -340,4 +341,7 @@ class Refilled(Pair):
         return self._parts
 
     def write(self, builder: Builder) -> None:
-        builder.fill(self.saved, self.live)
+        if self.saved.setter is reducers.set_and_check and not self.saved.items and not self.saved.pairs:
+            reducers.set_and_check(self.live, builder.value(self.saved.state), attributes.snapshot(self.live))
+        else:
+            builder.fill(self.saved, self.live)

@@ -177,7 +177,7 @@ def _is_empty_constructor(saved: Call, live: Any) -> bool:
     if not has_reducer or saved.state is None or not pairs.has_only_atoms(saved.args):
         return False
     fresh = _reduce(live)
-    if len(fresh) < 3 or fresh[0] is not saved.function:
+    if len(fresh) < 2 or fresh[0] is not saved.function:
         return False
     return pairs.has_only_atoms(fresh[1]) and bool(fresh[1] == saved.args)
 
@@ -267,9 +267,11 @@ def _match_call(saved: Call, live: Any) -> Pair | None:
 def _match_container(saved: Make, live: Any) -> Pair | None:
     """For an instance of a subclass of dict or list."""
     items, held, slots = saved.state
+    if held is saved:  # its items are its attributes
+        return Entries(saved, live, items.items()) if attributes.instance_dict(live) is live else None
+    if held is not None and type(held) is not dict:  # it shares another object's, so it is made anew
+        return None
     fields = Attributes(saved, live, {**(held or {}), **(slots or {})}, saved.args[0])
-    if held is not None and attributes.instance_dict(live) is live:  # its items are its attributes
-        return Entries(saved, live, items.items())
     if saved.args[1] is dict:
         return Entries(saved, live, items.items(), fields)
     return Items(saved, live, items, fields) if saved.args[1] is list else None

@@ -23,13 +23,14 @@ from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
 from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import by_attributes, findings, parts, round_trip, service_threads
-from reitos.state.objects.findings import Gap
+from reitos.state.objects.findings import Gap, Kind
 from reitos.state.objects.reachable import Reachable
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
 
 SHARED = queue.Queue, threading.Semaphore, threading.Event
+FILLING = {"put", "put_nowait"}
 VISITS_MAX = 50_000  # objects, from all threads together
 FAILED = "unfinished work of a background thread returns as failed"
 NEW = vars(copyreg)["__newobj__"]
@@ -68,7 +69,7 @@ class Threads:
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
-        self.standard: set[str] = set()  # the names of those that run only the standard library, as a pool's do
+        self._producers: set[str] = set()  # those whose code, outside the standard library, fills a queue
         running = _frames_of_other_threads()
         for thread in threading.enumerate():
             if service_threads.returns_with_owner(thread):
@@ -85,9 +86,10 @@ class Threads:
         elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
                  for module in (*outermost, type(thread).__module__)):
             return
-        if all(module.partition(".")[0] in sys.stdlib_module_names for module in modules):
-            self.standard.add(thread.name)
-        for frame in frames:
+        for frame, module in zip(frames, modules, strict=True):
+            is_standard = module.partition(".")[0] in sys.stdlib_module_names and not is_own_module(module)
+            if not is_standard and not FILLING.isdisjoint(frame.f_code.co_names):
+                self._producers.add(thread.name)
             self._reachable.add_code(frame.f_code, frame.f_globals, thread.name)
             for value in frame_reader.read_variables(frame).values():
                 self._reachable.add(value, thread.name)
@@ -101,6 +103,12 @@ class Threads:
 
     def runs_users_code(self, name: str) -> bool:
         return name in self._users
+
+    def find_kind(self, name: str) -> Kind:
+        """Returns the kind of a queue that this thread serves. A library's consumer is taken for a sender."""
+        if name in self._producers:
+            return Kind.FEEDER
+        return Kind.RESULTS if name in self._users else Kind.RENEWABLE
 
 
 # ---- saving ----
@@ -155,23 +163,17 @@ def executor(save: Handlers, v: Any) -> How:
     return AS_REDUCE, (NEW, (type(v),), attributes)
 
 
-def _has_work(v: Any) -> bool:
-    """Returns whether it is a queue with items, some of which its thread may have taken already."""
-    return (is_a(v, queue.Queue) and v.qsize() > 0) or (type(v) is queue.SimpleQueue and not v.empty())
-
-
 def _report_shared(save: Handlers, v: object) -> None:
     if not findings.are_wanted() or (is_a(v, threading.Event) and vars(v)["_flag"]):
         return
     if (thread := save.threads.using(v)) is None:
         return
     why = f"{type(v).__name__} that the thread {thread} serves"
-    gap = Gap((v,), why, is_certain=save.threads.runs_users_code(thread))
+    gap = Gap((v,), why, is_certain=save.threads.runs_users_code(thread), kind=Kind.RENEWABLE)
     if is_a(v, threading.Event):  # most only tell their thread to stop
         gap.only_through = ("wait",)
-        gap.is_renewable = True
-    else:  # any other thread has state, or it would be a service
-        gap.is_renewable = thread in save.threads.standard and not _has_work(v)
+    elif not is_a(v, threading.Semaphore):
+        gap.kind = save.threads.find_kind(thread)
     findings.report_gap(str(save.variable), gap)
 
 

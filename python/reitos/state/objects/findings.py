@@ -6,6 +6,7 @@ Outside collecting(), reports are ignored. For the main thread only.
 from __future__ import annotations
 
 import contextlib
+import enum
 import sys
 import types
 from collections.abc import Iterator, Sequence
@@ -17,6 +18,16 @@ from reitos.state.common.user_code import is_own_module
 REFUSALS_MAX = 64  # that are recorded for one variable
 
 
+class Kind(enum.Enum):
+    """What a fresh object in the place of a gap costs. See autosave/saving/gaps/kinds.py."""
+
+    RENEWABLE = enum.auto()
+    FEEDER = enum.auto()
+    RESULTS = enum.auto()
+    UNKNOWN = enum.auto()  # only the program's use of it can tell
+    UNFILLABLE = enum.auto()  # no set-up makes it, as with a task that is still running
+
+
 @dataclass
 class Gap:
     """A part of a variable that will not work after a restore."""
@@ -26,7 +37,7 @@ class Gap:
     is_certain: bool = True  # False for what a library holds for itself, and may never use again
     holder: object = None  # the innermost object on the trail that is no container
     only_through: tuple[str, ...] = ()  # if any: the only methods of the part that fail
-    is_renewable: bool = False  # a fresh one may take its place, because no known state would be lost
+    kind: Kind = Kind.UNFILLABLE
 
     @property
     def owner(self) -> str:
@@ -38,6 +49,7 @@ class Gap:
 class Findings:
     gaps: dict[str, list[Gap]] = field(default_factory=dict)  # by the variable that they are saved with
     inexact: dict[int, tuple[object, str]] = field(default_factory=dict)  # by id(): the object, and why
+    trimmed: set[int] = field(default_factory=set)  # those of them whose reducer leaves out an attribute
     owners: dict[str, str] = field(default_factory=dict)  # variable -> library object with an unsaveable part
     # By variable, and by the id() of each object that the encoder has refused: the trail that leads to it.
     refusals: dict[str, dict[int, Sequence[object]]] = field(default_factory=dict)
@@ -75,7 +87,7 @@ def are_wanted() -> bool:
     return _current is not None
 
 
-def _library_name(v: object) -> str | None:
+def name_library_object(v: object) -> str | None:
     """Such as "xgboost's DMatrix". None if the object is Python's or the user's."""
     module, name = class_name(type(v))
     if type(v) is types.GeneratorType and v.gi_frame is not None:
@@ -89,7 +101,7 @@ def _library_name(v: object) -> str | None:
 
 
 def _innermost_library_name(trail: Sequence[object]) -> str:
-    return next(filter(None, map(_library_name, reversed(trail))), "")
+    return next(filter(None, map(name_library_object, reversed(trail))), "")
 
 
 def begin_variable(variable: str) -> None:
@@ -115,8 +127,16 @@ def report_inexact(v: object, predicate: str, parts: Sequence[object] = ()) -> N
     `parts`: objects whose use is affected too, even by code that cannot reach `v`.
     """
     if _current is not None:
+        name = name_library_object(v) or class_name(type(v))[1]
         for each in (v, *parts):
-            _current.inexact[id(each)] = each, f"{_library_name(v) or class_name(type(v))[1]} {predicate}"
+            _current.inexact[id(each)] = each, f"{name} {predicate}"
+
+
+def report_trimmed(v: object, predicate: str) -> None:
+    """As report_inexact(), for an object that would be exact with a gap in one of its attributes."""
+    report_inexact(v, predicate)
+    if _current is not None:
+        _current.trimmed.add(id(v))
 
 
 def report_unsaveable(variable: str, trail: Sequence[object]) -> None:

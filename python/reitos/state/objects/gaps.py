@@ -10,13 +10,16 @@ import ctypes
 import functools
 import io
 import mmap
+import os
+import stat
 import types
 from typing import Any
 
 from reitos.state.common.reflection import MRO, class_name, is_a, lookup
-from reitos.state.common.saved_as import AS_REDUCE, How
+from reitos.state.common.saved_as import AS_REDUCE, How, Memory
 from reitos.state.common.restored import RUNNING_CELL, variable_of
 from reitos.state.objects import attributes, compressed_logs, substitutes
+from reitos.state.objects.findings import Kind
 
 # The objects of these modules belong to one process: descriptors, locks, threads and what coordinates them.
 PLUMBING_MODULES = {"_thread", "threading", "queue", "multiprocessing", "_multiprocessing", "subprocess",
@@ -31,6 +34,7 @@ PAYLOAD = {"_obj", "queue", "unfinished_tasks", "_flag"}
 # The methods with which an object exports and imports its state.
 PROTOCOLS = ("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate")
 MEMORY, PROXY = "<memory>", "<proxy>"  # in place of such a method; these are stored
+SHARED_BLOCK = "multiprocessing.shared_memory", "SharedMemory"
 MEMORY_BYTES_MAX = 256 << 20
 MANAGED_DATA = {"dict", "list", "Value", "Array", "Namespace"}  # the kinds of a manager's objects
 
@@ -66,16 +70,6 @@ def select_payload(value: object, held: dict[str, Any]) -> dict[str, Any]:
             if name in PAYLOAD or (is_derived and not is_log and not name.startswith("_"))}
 
 
-def has_position(value: Any) -> bool:
-    """Returns whether the object gives items in an order, so that a fresh one would repeat them."""
-    if type(value) is types.GeneratorType:
-        return not value.gi_running  # the set-up makes a running one run again
-    if is_a(value, io.IOBase):
-        is_compressed = compressed_logs.is_writer(getattr(value, "buffer", value))
-        return not value.closed and (is_compressed or bool(value.readable()))
-    return lookup(type(value), "__next__") is not None
-
-
 def _is_proxy(value: object) -> bool:
     return ("multiprocessing.managers", "BaseProxy") in map(class_name, MRO(type(value)))
 
@@ -104,6 +98,9 @@ def _export_state(value: Any) -> Exported | None:
         if value._token.typeid in ("Queue", "JoinableQueue") and value.qsize():
             raise _NotExported
         return (PROXY, value._getvalue()) if value._token.typeid in MANAGED_DATA else None
+    if class_name(type(value)) == SHARED_BLOCK:  # the encoder reads it in place, so its size has no limit
+        address = ctypes.addressof(ctypes.c_char.from_buffer(value.buf))
+        return MEMORY, (Memory(address, value.buf.nbytes, value, True), None)
     if type(value) is mmap.mmap or _holds_only_data(type(value)):
         return _export_memory(value)
     for getter, setter in () if is_plumbing(value) else PROTOCOLS:
@@ -117,7 +114,8 @@ def import_state(value: Any, method: str, state: Any) -> None:
     if method == MEMORY:
         content, position = state
         if content:
-            memoryview(value).cast("B")[:] = content
+            memory = value.buf if class_name(type(value)) == SHARED_BLOCK else value
+            memoryview(memory).cast("B")[:] = content
         if position is not None:
             value.seek(position)
     elif method != PROXY:
@@ -134,19 +132,38 @@ def import_state(value: Any, method: str, state: Any) -> None:
             setattr(value, name, attribute)
 
 
-def describe(value: object, path: str, why: str) -> tuple[How, bool]:
-    """Returns how the encoder writes the gap, and whether a fresh object can take its place."""
+def _find_kind(value: Any) -> Kind:
+    """Returns the kind of an object that exports no state, as far as the object itself shows it."""
+    if is_a(value, io.IOBase):
+        is_compressed = compressed_logs.is_writer(getattr(value, "buffer", value))
+        if is_compressed or (value.writable() and stat.S_ISREG(os.fstat(value.fileno()).st_mode)):
+            return Kind.RESULTS
+        return Kind.FEEDER if value.readable() else Kind.RENEWABLE  # a pipe to a child is found from its end
+    if type(value) is types.GeneratorType and value.gi_running:
+        return Kind.RENEWABLE  # the set-up makes it run again
+    if substitutes.has_flag(value, ("in_transaction",), True):
+        return Kind.RESULTS
+    if lookup(type(value), "__next__") is not None:
+        return Kind.FEEDER
+    if is_plumbing(value) or substitutes.has_flag(value, ("in_transaction",), False):
+        return Kind.RENEWABLE
+    is_array = ("numpy", "ndarray") in map(class_name, MRO(type(value)))
+    return Kind.RESULTS if is_array and value.flags.writeable else Kind.UNKNOWN
+
+
+def describe(value: object, path: str, why: str) -> tuple[How, Kind]:
+    """Returns how the encoder writes the gap, and its kind."""
     held = attributes.snapshot(value)
     if is_plumbing(value):
         held = select_payload(value, held)
     try:
         exported = _export_state(value)
-        is_renewable = exported is not None or not has_position(value)
-    except Exception:  # noqa: BLE001 - it has state that cannot be had, so the savepoint is refused
-        exported, is_renewable = None, False
-    kind = ".".join(map(str, class_name(type(value))))
-    reduced = gap, (path, str.__str__(why), kind), (held, exported), None, None, ignore_contents
-    return (AS_REDUCE, reduced), is_renewable
+        kind = _find_kind(value) if exported is None else Kind.RENEWABLE
+    except Exception:  # noqa: BLE001 - it has state that cannot be had, which the run then reports
+        exported, kind = None, Kind.FEEDER if _is_proxy(value) else Kind.RESULTS
+    name = ".".join(map(str, class_name(type(value))))
+    reduced = gap, (path, str.__str__(why), name), (held, exported), None, None, ignore_contents
+    return (AS_REDUCE, reduced), kind
 
 
 def is_described_by(how: How) -> bool:

@@ -8,6 +8,7 @@ kernel does not sleep merely because it is idle. Stored states name set_with_pro
 from __future__ import annotations
 
 import builtins
+import copyreg
 import sys
 from collections.abc import Callable, Collection
 from typing import Any
@@ -63,6 +64,13 @@ def unverified_kind(tp: type) -> str:
     """The name of the class's unverified native base; empty if it has none."""
     kind = _unverified_base(tp)
     return "" if not kind or any(map(adapters.is_vouched_for, MRO(tp))) else kind
+
+
+def lacks_reducer(tp: type) -> bool:
+    """Returns whether it is an unverified native class that has nothing to save its memory with."""
+    if not unverified_kind(tp) or adapters.rule_for(tp) or tp in copyreg.dispatch_table:
+        return False
+    return all(lookup(tp, name) is lookup(object, name) for name in pickling_code.SAVING_METHODS)
 
 
 def forget(variable: str) -> None:

@@ -292,6 +292,13 @@ def reopen_memory_map(content: Content, shape: tuple[int, ...], dtype: Any, star
     return array
 
 
+def _shared_block(block: Any) -> Reduced:
+    """Its reducer opens it by name. A block that this process has made ends with it, or has later contents."""
+    if block._flags & os.O_CREAT and block.buf is not None:
+        raise Unsaveable(stored_reason("unsaved-memory-map"))
+    return tuple(block.__reduce__())
+
+
 REDUCERS: dict[tuple[str, str], Callable[[Any], Reduced | None]] = {
     **{("_io", name): _binary for name in ("FileIO", *outside.BUFFERS)},
     ("_io", "TextIOWrapper"): _text,
@@ -299,4 +306,5 @@ REDUCERS: dict[tuple[str, str], Callable[[Any], Reduced | None]] = {
     ("_csv", "reader"): _csv_reader,
     ("pandas.io.parsers.readers", "TextFileReader"): _chunked_reader,
     ("numpy", "memmap"): _memory_map,
+    ("multiprocessing.shared_memory", "SharedMemory"): _shared_block,
 }

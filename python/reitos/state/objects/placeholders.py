@@ -187,21 +187,24 @@ class Planner:
     def replace(self, error: BaseException, owners: Sequence[object], trail: Sequence[object], name: str,
                 path: str, why: str, lost: Lost | None, is_resource: bool) -> How | None:
         """What to save for trail[-1], which has raised `error`. None fails this attempt at the variable."""
-        if self._omit_optional(trail):
-            return None
-        if any(str(class_name(type(owner))[0]).startswith(SAVING_PACKAGES) for owner in owners):
-            return None
         v = trail[-1]
+        is_ours = any(str(class_name(type(owner))[0]).startswith(SAVING_PACKAGES) for owner in owners)
+        has_room = lost is not None and type(name) is str and not name.startswith(COMPLETE_OR_MISSING)
+        becomes_gap = _keeps_gaps and has_room and not is_ours and self._may_replace(v, error, why, name)
+        if not becomes_gap and self._omit_optional(trail):  # a gap keeps the rest of the optional part
+            return None
+        if is_ours:
+            return None
         if is_cut := id(v) in self.cuts:
             why = f"{class_name(type(v))[1]} {UNCOPYABLE} ({self.cuts[id(v)][1]})"
         if any(map(substitutes.is_closed, owners)) and (is_resource or not is_a(error, Unsaveable)):
             _hide(v, name, why)
-            findings.report_gap(name, findings.Gap((v,), why, is_renewable=True))
+            findings.report_gap(name, findings.Gap((v,), why, kind=findings.Kind.RENEWABLE))
             return AS_REDUCE, (substitutes.Lost, (path, why))
-        if lost is None or type(name) is not str or name.startswith(COMPLETE_OR_MISSING):
+        if lost is None or not has_room:
             return None
         if _keeps_gaps:
-            return self._leave_gap(error, owners, trail, name, path, why, lost)
+            return self._leave_gap(owners, trail, name, path, why, lost) if becomes_gap else None
         if is_a(v, type) and self.must_repeat:  # a class would ask for its unsaveable metaclass without end
             return None
         if not is_resource or not any(map(substitutes.outlives_resource, owners)):
@@ -233,19 +236,16 @@ class Planner:
             return AS_REDUCE, (substitutes.Lost, (substitutes.IN_FRAMES, str.__str__(why)))
         return AS_REDUCE, (substitutes.restore_lost, (path, str.__str__(why)))
 
-    def _leave_gap(self, error: BaseException, owners: Sequence[object], trail: Sequence[object], name: str,
-                   path: str, why: str, lost: Lost) -> How | None:
+    def _leave_gap(self, owners: Sequence[object], trail: Sequence[object], name: str, path: str, why: str,
+                   lost: Lost) -> How:
         """As replace(). No reducer is tried in place of an object's attributes, because it may drop state."""
         v = trail[-1]
-        if not self._may_replace(v, error, why, name):
-            return None
         self._count += 1
-        how, is_renewable = gaps.describe(v, path, why)
+        how, kind = gaps.describe(v, path, why)
         if shown(name) and len(paths := lost.setdefault(name, {})) < PATHS_MAX:
             paths[path] = why
         holder = owners[-1] if owners else None
-        gap = findings.Gap(trail, f"{path}: {why}", True, holder, is_renewable=is_renewable)
-        findings.report_gap(name, gap)
+        findings.report_gap(name, findings.Gap(trail, f"{path}: {why}", True, holder, kind=kind))
         return how
 
 

@@ -256,13 +256,18 @@ def set_and_put_back(v: Any, state: Any) -> None:
             (setter or set_state)(v, inner)
 
 
-def set_and_check(v: Any, state: Any) -> None:
-    """As set_with_attributes(), and then compares the object with what it was."""
+def set_and_check(v: Any, state: Any, fresh: stored.Attributes | None = None) -> None:
+    """As set_with_attributes(), and then compares the object with what it was.
+
+    `fresh` has the attributes that a repeated set-up has given to `v`, if the run is being rebuilt.
+    """
     inner, setter, assigned, expected = state
     if inner is not None:
         (setter or set_state)(v, inner)
     stored.instance_dict(v).update(assigned or ())
     variable, kind, recorded = expected
+    if fresh is not None:
+        recorded = round_trip.keep_fresh(v, recorded, fresh)
     round_trip.complete(v, variable, kind, recorded, assigned or ())
 
 

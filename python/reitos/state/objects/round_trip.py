@@ -220,7 +220,7 @@ def _report_copies(v: object, held: Attributes, names: list[str], reduced: tuple
 
 def _report(v: object, lost: list[str]) -> None:
     if lost:
-        findings.report_inexact(v, f"does not pickle its {abridged(sorted(lost))}")
+        findings.report_trimmed(v, f"does not pickle its {abridged(sorted(lost))}")
 
 
 def differs(saved: Any, rebuilt: Any, depth: int = COMPARED_DEPTH) -> bool:
@@ -245,6 +245,22 @@ def differs(saved: Any, rebuilt: Any, depth: int = COMPARED_DEPTH) -> bool:
 def are_tokens(name: str, *values: object) -> bool:
     """Whether the library has replaced one private digest or UUID by another."""
     return name.startswith("_") and all(type(v) is str and TOKEN.fullmatch(v) for v in values)
+
+
+def keep_fresh(v: object, recorded: Record, fresh: Attributes) -> Record:
+    """Gives an object of a repeated set-up what its reducer's state, which has just been set, has left out.
+
+    That is the saved value of plain data, and otherwise the `fresh` one. Returns what remains to be compared.
+    """
+    data, others, dropped = recorded
+    now = attributes.snapshot(v)
+    for name in data.keys() & fresh.keys():
+        if now.get(name, ABSENT) is fresh[name]:
+            attributes.assign(v, name, data[name])
+    for name in fresh.keys() & {*others, *dropped}:
+        if name in dropped or is_blank(now.get(name)):
+            attributes.assign(v, name, fresh[name])
+    return data, others, tuple(name for name in dropped if name not in fresh)
 
 
 def complete(v: object, variable: str, kind: str, recorded: Record, assigned: Collection[str]) -> None:

@@ -35,6 +35,7 @@ from reitos.state.objects import (
     generators,
     guarded_reducer,
     itertools_objects,
+    native_types,
     numpy_objects,
     outside,
     parts,
@@ -92,7 +93,7 @@ def memory_view(save: Handlers, v: Any) -> How:
     owner = owner_of(v)
     if owner is None or not v.c_contiguous or not (whole := memoryview(owner)).c_contiguous:
         raise Unsaveable(stored_reason("unsaved-strided-memoryview"))
-    if hasattr(type(owner), "memview"):  # Cython's array, which has no reducer
+    if hasattr(type(owner), "memview") or native_types.lacks_reducer(type(owner)):  # the first is Cython's
         owner = save.memories.setdefault(id(owner), Memory(address(whole), whole.nbytes, owner, True))
     return make("memoryview", (owner, address(v) - address(whole), v.nbytes, v.format.lstrip("<"),
                                v.shape, v.readonly))

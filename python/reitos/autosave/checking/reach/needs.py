@@ -142,6 +142,10 @@ class Needs:
     def found(self) -> Findings:
         return self._found
 
+    @property
+    def levels(self) -> list[Level]:
+        return self._levels
+
     @functools.cached_property
     def _reached(self) -> Reachable:
         position = self._position
@@ -175,6 +179,10 @@ class Needs:
 
     def reaches(self, value: object) -> bool:
         return id(value) in self._reached.labels
+
+    def list_trimmed(self) -> list[str]:
+        """Returns the labels of the reached objects whose reducers leave out an attribute."""
+        return [label for key in self._found.trimmed if (label := self._reached.labels.get(key))]
 
     def find_missing(self, missing: Mapping[str, str]) -> str | None:
         """Returns the one of the `missing` variables and library states that the cell is sure to need."""

@@ -17,7 +17,7 @@ from reitos.state.process import ambient, library_state, modules, repeated_impor
 
 # The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
 AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "pandas_options", "matplotlib",
-                 "sklearn", "torch_options", "jax", "logging", "interpreter", "decimal",
+                 "sklearn", "torch_options", "jax", "logging", "interpreter", "process", "decimal",
                  *ambient.STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout")
 REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
 

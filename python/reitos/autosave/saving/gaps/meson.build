@@ -1,6 +1,7 @@
 module_files = files(
   '__init__.py',
   'earlier_cells.py',
+  'kinds.py',
   'notebook_gaps.py',
   'service.py',
 )

@@ -26,15 +26,15 @@ from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
 from reitos.autosave.records.verdict import FAILED
 from reitos.autosave.records.ways import Gaps
-from reitos.autosave.saving.gaps.service import NOT_REENTERED_CODES, UNSAVED_CODES, Rebuilding
+from reitos.autosave.saving.gaps.service import NOT_REENTERED_CODES, Rebuilding
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.reflection import class_name
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.objects import placeholders
-from reitos.state.objects.gaps import has_position
+from reitos.state.objects.findings import Gap, Kind
 from reitos.wording.losses import Note, code_of
-from reitos.wording.messages import has_code, message
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.checking.reach.needs import Needs
@@ -186,20 +186,26 @@ class NotebookRebuilding(Rebuilding):
             if obstacle is not None:
                 self._notices.log(f"gaps do not make the savepoint resumable, because {obstacle}")
                 obstacle = Note(obstacle)  # no Inexact, because `--inexact` would restore the gaps
-                self._hopeless.add(site)
+                self._hopeless.add((site, self.trains(needs.levels)))
                 self.keeps_gaps = False
             self.wants_repeat = not self.keeps_gaps  # gaps were useless or needless: it saves without them
         else:  # step 1; after_save() goes on with the candidate
             obstacle = needs.find_obstacle(missing)
             if obstacle is None:
                 obstacle = super().review(needs, missing, site, position)
-            elif site not in self._hopeless and self._may_help(obstacle, needs, missing):
+            elif (site, self.trains(needs.levels)) not in self._hopeless and self._may_help(
+                    obstacle, needs, missing):
                 reached = {*needs.search().variables, *position["needs"], *dict(needs.list_gaps())}
+                trimmed = needs.list_trimmed()
+                self.incomplete.update(filter(str.isidentifier, trimmed))  # so that their cells run again
                 is_lasting = Note(obstacle).fields.get("name") == LOOPS or bool(reached & self.incomplete)
-                self._candidate = Candidate(reached, isinstance(obstacle, Inexact), is_lasting)
+                # A restore would put a placeholder where the reducer would have made a new attribute.
+                is_inexact = isinstance(obstacle, Inexact) and not trimmed
+                self._candidate = Candidate(reached, is_inexact, is_lasting)
         if obstacle is None and execution.gaps:
-            why, names, kinds, *_ = execution.gaps
-            execution.gaps = self._set_up._replace(why=why, names=names, kinds=kinds)
+            set_up = self._set_up
+            execution.gaps = execution.gaps._replace(cells=set_up.cells, variables=set_up.variables,
+                                                     incomplete=set_up.incomplete, is_inexact=set_up.is_inexact)
         return obstacle
 
     def _find_caveat(self, needs: Needs) -> Inexact | None:
@@ -208,7 +214,7 @@ class NotebookRebuilding(Rebuilding):
 
     def _may_help(self, obstacle: str, needs: Needs, missing: Mapping[str, str]) -> bool:
         """Returns False if an ordinary savepoint already shows that gaps would not make it resumable."""
-        if not has_code(obstacle, UNSAVED_CODES) or not self._is_last_resort() or self._has_no_plan:
+        if not self._may_fill(obstacle, needs) or not self._is_last_resort() or self._has_no_plan:
             return False
         if why := self._find_caveat(needs) or self._find_unfillable(needs, missing):
             self._notices.log(f"gaps would not make the savepoint resumable, because {why}")
@@ -216,20 +222,18 @@ class NotebookRebuilding(Rebuilding):
 
     def _find_unfillable(self, needs: Needs, missing: Mapping[str, str]) -> str:
         """Returns, for the log, what the cell needs that no set-up brings back, or an empty string."""
-        found, gaps = needs.found, [gap for _, gap in needs.list_gaps()]
-        if any(len(gap.trail) == 1 and not found.variable_with_placeholder(gap) for gap in gaps):
+        gaps = [gap for _, gap in needs.list_gaps()]
+        if any(gap.only_through and gap.kind is Kind.UNFILLABLE for gap in gaps):
             return "a thread has unfinished work"
         lacking = [name for name in missing if needs.find_missing({name: ""})]
         in_modules = {name for name in self.incomplete if not name.isidentifier()}
-        if in_modules.intersection(lacking) or (in_modules and not gaps and not lacking):
+        has_other_cause = gaps or lacking or needs.list_trimmed()
+        if in_modules.intersection(lacking) or (in_modules and not has_other_cause):
             return "no record says which cell has made an object in a module"
-        trails = [gap.trail for gap in gaps]
-        trails += (trail for name in lacking for trail in found.refusals.get(name, {}).values())
-        if any(has_position(trail[-1]) for trail in trails):
-            return "a fresh iterator would start over"
-        if any(class_name(type(part))[0] in WORKER_MODULES for trail in trails for part in trail):
-            return "the state of a notebook's worker processes is not saved"
         return ""
+
+    def _lacks_workers(self, gap: Gap) -> bool:
+        return any(class_name(type(part))[0] in WORKER_MODULES for part in gap.trail)
 
     def after_save(self, levels: list[Level]) -> None:
         """Takes steps 2 and 3, which ask the daemon and so cannot be part of the save."""

@@ -1,9 +1,10 @@
 """Decides whether a running cell's savepoints keep gaps, and holds them back while its set-up runs again.
 
 A savepoint is first encoded for restoring. If that lacks an object, the cell saves again with gaps, and does so
-until the object is gone. Gaps do not help if a fresh object would lose known state, as an iterator would,
-or if a needed variable is missing all the same. The obstacle is then reported, and that boundary is not tried
-again with gaps.
+until the object is gone. So it does if a reducer leaves out an attribute. The savepoint names the gaps that
+feed the loop or hold results (kinds.py). Gaps do not help if a needed variable is missing all the same, or if a
+loop that does not train has a feeder, because it must neither skip nor repeat an item. The obstacle is then
+reported, and that boundary is not tried again with gaps, unless its loop turns out to train.
 
 A loop below a running generator or a constructor cannot be re-entered. Its boundaries count once the cell has
 found no other for a while, and such a savepoint can only be rebuilt too.
@@ -11,6 +12,7 @@ found no other for a while, and such a savepoint can only be rebuilt too.
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import time
 import types
@@ -25,6 +27,7 @@ from reitos.autosave.saving.workers import workers
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name
+from reitos.state.objects.findings import Gap, Kind
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -39,6 +42,10 @@ UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 NAMES_MAX = 20
+
+
+def _abridge(names: list[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(map(str, names)))[:NAMES_MAX]
 
 
 class Rebuilding:
@@ -59,7 +66,9 @@ class Rebuilding:
         self.fail: Callable[[str], NoReturn]  # ends a set-up; the host sets it
         self.give_up: Callable[[str], NoReturn]  # the same, for a cause that the host has found
         self._required = ""  # why no savepoint can be restored, whatever it holds
-        self._hopeless: set[Site] = set()  # the boundaries at which gaps have not helped
+        self.step_lines: dict[int, int] = {}  # of the last step of an optimizer; the cell sets it
+        # The boundaries at which gaps have not helped, and whether their loops were known to train then.
+        self._hopeless: set[tuple[Site, bool]] = set()
         self._blocked_since: float | None = None  # from then on, searches have found no loop to re-enter
         self._not_reentered = ""  # why the frames cannot be re-entered
         self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
@@ -109,6 +118,24 @@ class Rebuilding:
         self._code.passes_any_call = True
         return True
 
+    def trains(self, levels: list[Level]) -> bool:
+        """Returns whether the loop at this boundary trains, unlike one that evaluates or maps items.
+
+        The witness cannot tell yet, because it only follows a savepoint.
+        """
+        from reitos.autosave.frames import loss
+        level = levels[-1]
+        loop = [node for node in level.path if isinstance(node, (ast.For, ast.While))][-1]
+        if not self.step_lines:
+            return loss.is_computed_in(level, loop)
+        return self.step_lines.get(id(level.frame.f_code)) in range(loop.lineno, (loop.end_lineno or 0) + 1)
+
+    def _may_fill(self, obstacle: str | None, needs: Needs) -> bool:
+        """Returns whether the obstacle is an object that can become a gap."""
+        if obstacle is None:
+            return False
+        return has_code(obstacle, UNSAVED_CODES) or (not self.keeps_gaps and bool(needs.list_trimmed()))
+
     def capture_workers(self) -> workers.SavedWorkers | None:
         """Returns the state of the workers, if the savepoint keeps gaps. review() reports a failure."""
         self._worker_obstacle = None
@@ -126,9 +153,10 @@ class Rebuilding:
     def review(self, needs: Needs, missing: Mapping[str, str], site: Site, position: Position) -> str | None:
         """Returns why the savepoint that was just encoded cannot be continued in either way, if so."""
         obstacle = needs.find_obstacle(missing)
-        is_unsaved = has_code(obstacle, UNSAVED_CODES)
+        is_unsaved = self._may_fill(obstacle, needs)
+        attempt = site, is_unsaved and self.trains(needs.levels)
         # An ordinary savepoint lacks an object. The cell is to save again at this boundary, with gaps.
-        if is_unsaved and not self.keeps_gaps and self.is_possible and site not in self._hopeless:
+        if is_unsaved and not self.keeps_gaps and self.is_possible and attempt not in self._hopeless:
             self.keeps_gaps = self.wants_repeat = True
             return message("saving-with-gaps")
         # A savepoint that lacks nothing may still need rebuilding: for a library's state, or because its loop
@@ -139,7 +167,7 @@ class Rebuilding:
             assert obstacle is not None
             gaps = self._find_gaps(needs, missing, why or obstacle)
             if gaps is None:
-                self._hopeless.add(site)
+                self._hopeless.add(attempt)
                 self.keeps_gaps = bool(self._required)
             else:
                 obstacle = needs.find_inexact()
@@ -156,21 +184,42 @@ class Rebuilding:
 
     def _find_gaps(self, needs: Needs, missing: Mapping[str, str], why: str) -> Gaps | None:
         """Returns the gaps that the rest of the cell can reach, or None if rebuilding cannot fill them."""
+        from reitos.autosave.saving.gaps import kinds
         # A gap stands for a part of a variable, so none helps if a needed variable is missing as a whole.
         if needs.find_missing({name: missing[name] for name in missing if not library_state.is_entry(name)}):
             return None
-        reached = list(needs.list_gaps())
-        if not all(gap.is_renewable for _, gap in reached):
+        reached, commands = needs.search(), kinds.list_commands(needs.levels)
+        names, classes, feeders, losses = [], set(), [], []
+        has_opaque = False
+        for variable, gap in needs.list_gaps():
+            kind = kinds.classify(gap, reached.attributes, commands)
+            if kind is Kind.UNFILLABLE:
+                return None
+            # A gap's trail leads from a variable to the unsaved object. The user is given the first label along
+            # it, or else the variable's name, with the class of that object.
+            label = next(filter(None, map(reached.labels.get, map(id, gap.trail))), variable)
+            module, name = class_name(type(gap.trail[-1]))
+            classes.add(f"{module}.{name}")
+            has_opaque |= gap.kind is not Kind.RENEWABLE
+            if type(gap.trail[-1]) is not types.GeneratorType:
+                names.append(f"{label} ({name})")
+            if kind is Kind.RESULTS:
+                losses.append(f"{label} ({name})")
+            elif kind is Kind.FEEDER or self._lacks_workers(gap):
+                feeders.append(label)
+        # The encoder takes the iterator of a pool, but the threads and processes behind it start again.
+        feeders += [reached.labels[id(each)] for each in reached.instances(kinds.is_pools_iterator)]
+        if feeders and not self.trains(needs.levels):
             return None
-        # A gap's trail leads from a variable to the unsaved object. The user is given the first label along it,
-        # or else the variable's name, with the class of that object.
-        labels = needs.search().labels
-        classes = [(next(filter(None, map(labels.get, map(id, gap.trail))), name), type(gap.trail[-1]))
-                   for name, gap in reached]
-        names = dict.fromkeys(f"{name} ({class_name(kind)[1]})"
-                              for name, kind in classes if kind is not types.GeneratorType)
-        kinds = {".".join(map(str, class_name(kind))) for _, kind in classes}
-        return Gaps(why, tuple(names)[:NAMES_MAX], tuple(sorted(kinds)))
+        losses += kinds.list_fed_programs()
+        if has_opaque:
+            losses += kinds.list_native_outputs(self._execution.began)
+        return Gaps(why, _abridge(names), tuple(sorted(classes)), losses=_abridge(losses),
+                    feeders=_abridge(feeders))
+
+    def _lacks_workers(self, gap: Gap) -> bool:
+        """Returns whether the gap leads to worker processes whose state the savepoint lacks."""
+        return False
 
     def after_save(self, levels: list[Level]) -> None:
         """Lets a notebook ask the daemon whether to save again, which it cannot do during the save."""

@@ -1,0 +1,141 @@
+"""Decides what a fresh object in the place of each gap would cost.
+
+| Kind      | The gap                                                                       |
+| RENEWABLE | Has no state, exports it, or is not given anything by the rest of the program |
+| FEEDER    | Gives items in an order: an iterator, a producer's queue or an environment    |
+| RESULTS   | Holds what the program has given it                                           |
+
+The encoder has settled the objects that show their kind (state/objects/gaps.py). The others are UNKNOWN, and
+are judged here by what the program does with them. One that it only asks, as a compiled model, loses nothing.
+If its answers depend on hidden state, the witness shows that.
+
+A writer may lie deep in a library, or have no Python object at all. So the operating system is asked too, for
+the files that native code writes and for the children that read from this process. A file that Python has
+opened is no loss, as a rebuild leads its writer to the end of the saved one (continuing/first_start).
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import fcntl
+import gc
+import io
+import os
+import pathlib
+import re
+from collections.abc import Iterator
+
+from reitos.autosave.checking.reach import episodes
+from reitos.autosave.files import events
+from reitos.autosave.files.rewind import shown
+from reitos.autosave.frames.call_stack import Level
+from reitos.scratch.session import children_of
+from reitos.state.common import descriptor_origins, native_files
+from reitos.state.common.ignored_paths import is_incidental
+from reitos.state.common.reflection import class_name, lookup
+from reitos.state.objects import attributes, findings
+from reitos.state.objects.findings import Gap, Kind
+from reitos.wording.messages import message
+
+# Methods that take data, even if they also return something.
+TAKING = re.compile(r"write.*|append|add|insert|put|push|feed|update|compress")
+# Calls for their effect that pass their arguments on, or only change a setting.
+PASSING = re.compile(r"log|send|set|wait|record|all|bcast|broadcast|reduce|gather|scatter|recv", re.I)
+# The side files of a database, and the diagnostics of a native library.
+NOT_RESULTS = re.compile(r"(^|[/._-])(lock(\.mdb)?|log|shm|wal|journal)$", re.I)
+
+
+# ---- what the program does with an object ----
+
+
+def list_commands(levels: list[Level]) -> set[str]:
+    """Returns the methods that the running loops call with arguments, and without using the result."""
+    loops = [node for level in levels for node in level.path if isinstance(node, (ast.For, ast.While))]
+    names = set()
+    for node in (node for loop in loops for node in ast.walk(loop)):
+        match node:
+            case ast.Expr(ast.Call(ast.Attribute(attr=name), [_, *_])) if not PASSING.match(name):
+                names.add(name)
+    return names
+
+
+def is_pools_iterator(kind: type) -> bool:
+    return lookup(kind, "__next__") is not None and class_name(kind)[0] == "multiprocessing.pool"
+
+
+def classify(gap: Gap, mentioned: set[str], commands: set[str]) -> Kind:
+    """Never returns UNKNOWN. `mentioned` has the attributes that the user's code may yet read."""
+    if gap.kind is not Kind.UNKNOWN:
+        return gap.kind
+    if any(map(episodes.is_environment, gap.trail)):
+        return Kind.FEEDER
+    *holders, part = gap.trail
+    wrappers = list(filter(findings.name_library_object, holders))
+    if len(wrappers) > 1:  # a library's own helper, which the program does not handle
+        return Kind.RENEWABLE
+    methods = set(filter(TAKING.fullmatch, mentioned))
+    used = wrappers[0] if wrappers else part
+    if not wrappers:
+        methods |= commands
+    takes_data = any(lookup(type(used), name) or name in attributes.instance_dict(used) for name in methods)
+    return Kind.RESULTS if takes_data and not callable(used) else Kind.RENEWABLE
+
+
+# ---- what the operating system shows ----
+
+
+def _read_descriptors(pid: int) -> dict[int, tuple[str, bool]]:
+    """Returns what each descriptor of a process leads to, and whether it is writable."""
+    found = {}
+    for link in pathlib.Path(f"/proc/{pid}/fd").glob("*"):
+        with contextlib.suppress(OSError):  # it has been closed
+            found[int(link.name)] = os.readlink(link), bool(link.lstat().st_mode & 0o200)
+    return found
+
+
+def _is_result(path: str) -> bool:
+    return os.path.isfile(path) and not is_incidental(path) and not NOT_RESULTS.search(path)
+
+
+def list_fed_programs() -> Iterator[str]:
+    """Yields a description of each child that has taken this process's output through a pipe.
+
+    One that only answers through another pipe, as a simulator does, is left to the gap of that pipe. One that
+    reads the standard streams, as `tee` does, has only a log.
+    """
+    own = _read_descriptors(os.getpid())
+    streams = {own.pop(fd, None) for fd in (0, 1, 2)}
+    pipes = {entry for entry in own.values() if entry[0].startswith("pipe:")} - streams
+    for pid in children_of(os.getpid()) if pipes else ():
+        with contextlib.suppress(OSError, KeyError):  # it has ended, or has closed a standard stream
+            theirs = _read_descriptors(pid)
+            if (theirs[0][0], True) not in pipes:
+                continue
+            files = {entry for entry in theirs.values() if entry[1] and _is_result(entry[0])}
+            if files - streams - set(own.values()) or (theirs[1][0], False) not in pipes:
+                yield message("loss-of-pipe", program=pathlib.Path(f"/proc/{pid}/comm").read_text().strip())
+
+
+def list_native_outputs(began: tuple[float, float] | None) -> list[str]:
+    """Returns the files that native code is writing. A fresh writer would start each of them again.
+
+    One that is also open for reading, as a database is, counts only if it has changed since the cell `began`.
+    """
+    found = {}
+    restored = events.open_databases()  # the undo returns them to their committed rows
+    for fd, path in events.writable_descriptors():
+        with contextlib.suppress(OSError):  # another thread has closed it
+            status = os.fstat(fd)
+            if descriptor_origins.is_hosts(fd, status) or descriptor_origins.find_receiver(fd, status):
+                continue
+            if path in restored or native_files.is_reopened(path) or not _is_result(path):
+                continue
+            if began and status.st_mtime < began[0] and events.is_readable(fd):
+                continue
+            if not fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_APPEND:
+                found[fd] = path
+    opened = {file.fileno() for file in (gc.get_objects() if found else ())
+              if type(file) is io.FileIO and not file.closed}
+    # A map of a file has a second descriptor, so this goes by the path.
+    return sorted(map(shown, set(found.values()) - {found.get(fd) for fd in opened}))
