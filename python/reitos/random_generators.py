@@ -6,11 +6,12 @@ CUDA generators need the gate, and are in state/pytorch/cuda_random.py.
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import functools
 import importlib
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -142,6 +143,16 @@ TENSORFLOW = GlobalGenerator(
 NUMBA = GlobalGenerator("numba._helperlib", "numba_random", _get_numba, _set_numba)
 
 GENERATORS = {generator.module: generator for generator in (PYTHON, NUMPY, TORCH, TENSORFLOW, NUMBA)}
+
+
+@contextlib.contextmanager
+def preserved() -> Iterator[None]:
+    """Undoes what the block draws from the generators of Python, NumPy and PyTorch."""
+    with contextlib.ExitStack() as stack:
+        for generator in PYTHON, NUMPY, TORCH:
+            if module := sys.modules.get(generator.module):
+                stack.callback(generator.set_state, module, generator.get_state(module))
+        yield
 
 
 def capture() -> dict[str, Any]:

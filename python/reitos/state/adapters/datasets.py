@@ -6,15 +6,13 @@ by a running checksum. Stored states name Pass and its attributes.
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import sys
 import zlib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from reitos import random_generators
-from reitos.state.common import continue_options, late_checks
+from reitos.state.common import replays
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.field_rules import FieldRule
@@ -37,16 +35,6 @@ FIELD_RULES = {"Dataset": FieldRule(only=("_format_kwargs",))}  # it has the fun
 
 def _extended(checksum: int, item: object) -> int:
     return zlib.crc32(fingerprint(item).to_bytes(4, "little"), checksum)
-
-
-@contextlib.contextmanager
-def _preserving_random_state() -> Iterator[None]:
-    generators = random_generators.PYTHON, random_generators.NUMPY, random_generators.TORCH
-    with contextlib.ExitStack() as stack:
-        for generator in generators:
-            if module := sys.modules.get(generator.module):
-                stack.callback(generator.set_state, module, generator.get_state(module))
-        yield
 
 
 class Pass:
@@ -88,16 +76,13 @@ class Pass:
         present = {name: held.get(name) for name in self.start}
         held.update(self.start)
         try:
-            with _preserving_random_state():
-                for _ in range(self.count):
+            with random_generators.preserved():
+                for _ in replays.affordable(self.count):
                     checksum = _extended(checksum, next(items, None))
         finally:
             held.update(present)
         if checksum != self.checksum:
-            # Loops often catch every error of next().
-            print(message("items-differ", count=self.count), file=sys.stderr)
-            if late_checks.current.must_stop(continue_options.OTHER_BATCHES):
-                raise RuntimeError(message("other-items"))
+            replays.report_difference(message("items-differ", count=self.count), message("other-items"))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return restore_pass, (), {**vars(self), "items": None}

@@ -19,6 +19,7 @@ WORDS = continue_options.OTHER_BATCHES, continue_options.KEEP_FILES
 @dataclass
 class LateChecks:
     log: str | None = None  # the folder of the undo log
+    trains: bool = False  # the savepoint's loop does, so other samples do not stop it (replays.py)
     accepted: list[str] = field(default_factory=list)
 
     def list_failed(self) -> list[str]:

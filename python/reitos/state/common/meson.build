@@ -40,6 +40,7 @@ state_files = files(
   'reach.py',
   'record.py',
   'reflection.py',
+  'replays.py',
   'restored.py',
   'resumable_calls.py',
   'saved_as.py',

@@ -50,6 +50,9 @@ class Timers:
     batch_s: float = 30  # for a batch that another thread is loading
     savepoint_wait_s: float = 40  # for reducers, after which the savepoint fails; above stalled_save_s
 
+    # Reading a training's data again up to its saved place (common/replays.py).
+    replay_max_s: float = 600
+
     # A script's savepoint that is known to be impossible (autosave/checking/reach/lasting_obstacle.py).
     lasting_obstacle_s: float = 600  # until it is tried again regardless
 

@@ -9,6 +9,7 @@ import contextlib
 import functools
 import itertools
 import sys
+import traceback
 import zlib
 from collections.abc import Mapping
 from typing import Any
@@ -18,7 +19,7 @@ from reitos.state.pytorch import worker_random
 
 MODULE = "torch.utils.data.dataloader"
 ATTRIBUTE = "_reitos_pass"
-INDICES_MAX = 5_000_000  # a longer pass is not recorded
+INDICES_MAX = 5_000_000  # of a longer pass, only the last batches are recorded
 SAMPLE_PARTS, SAMPLE_ELEMENTS = 8, 16  # how much of a batch its fingerprint covers
 
 
@@ -54,6 +55,15 @@ def copy_of(loader: object) -> Any:
     return copy
 
 
+def _is_in_own_iter(loader: Any) -> bool:
+    """Returns whether the __iter__() of a subclass is running, which may have prepared the pass."""
+    method = type(loader).__iter__
+    if str(getattr(method, "__module__", "")).startswith(("torch.", "torchdata.")):
+        return False
+    code = getattr(method, "__code__", None)
+    return any(frame.f_code is code for frame, _ in traceback.walk_stack(sys._getframe()))
+
+
 class Pass:
     def __init__(self, loader: object) -> None:
         # A reference to the loader itself would form a cycle, and keep persistent workers running.
@@ -61,20 +71,21 @@ class Pass:
         self.tasks: list[object] = []  # the indices of each batch that was requested
         self.fingerprints: list[int] = []  # of each batch that was delivered
         self.random_states: worker_random.States = {}  # at its start, if the workers are older than it
+        self.forgotten = 0  # the batches that were delivered before those of the lists
+        self.is_prepared = _is_in_own_iter(loader)
         self._indices = 0
 
-    def is_complete(self) -> bool:
-        return self._indices <= INDICES_MAX
-
     def add_task(self, indices: object) -> None:
-        self._indices += 1
-        if type(indices) is list:
-            self._indices += len(indices)
-            indices = indices.copy()
-        if self.is_complete():
-            self.tasks.append(indices)
-        else:
-            self.tasks, self.fingerprints = [], []
+        self._indices += 1 + len(indices) if type(indices) is list else 1
+        self.tasks.append(indices.copy() if type(indices) is list else indices)
+        if self._indices > INDICES_MAX:
+            self.forget_delivered()
+
+    def forget_delivered(self) -> None:
+        del self.tasks[:len(self.fingerprints)]
+        self.forgotten += len(self.fingerprints)
+        self.fingerprints = []
+        self._indices = 0
 
 
 def record(patch: Patch, kind: Any) -> None:

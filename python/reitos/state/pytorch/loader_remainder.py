@@ -59,9 +59,10 @@ class Progress:
         if isinstance(iterator, RestoredLoaderIterator):
             self.index_sampler = iterator._loader._index_sampler
             self.dataset = iterator._loader.dataset
-            self.batches = len(iterator._fingerprints)
-            self._delivered = iterator._tasks[:self.batches]
-            self._requested = iterator._tasks[self.batches:]
+            self.batches = iterator.count_batches()
+            if not iterator._forgotten:
+                self._delivered = iterator._tasks[:self.batches]
+            self._requested = iterator._tasks[len(iterator._fingerprints):]
             self.source: Any = iterator._sampler
         else:
             self.index_sampler = iterator._index_sampler

@@ -77,6 +77,16 @@ def reading(iterator: Any, states: States) -> Iterator[None]:
         del iterator._get_data
 
 
+def list_variants(states: States) -> list[States]:
+    """Returns `states`, and then a cautious variant if a worker has saved only a part of its changes.
+
+    The saved part may claim that the rest is there, as the number of an open shard does.
+    """
+    cautious = {worker: (*state[:3], {**state[3], "paths": state[3]["generators"]})
+                for worker, state in states.items() if any(state[3:]) and "generators" in state[3]}
+    return [states, states | cautious] if cautious else [states]
+
+
 def make_initializer(initialize: Callable[[int], object] | None, states: States) -> Callable[[int], None]:
     """Returns a worker_init_fn that calls `initialize`, and then gives the new worker its saved state."""
     loads = {worker: dataset_states.prepare_load(state[3]) for worker, state in states.items()

@@ -7,8 +7,9 @@ encodes the ones that differ. A data set without state thus costs only this walk
 undone.
 
 Large, shared and native parts are never read. If a worker has replaced one, as by opening a file on first use,
-only its random generators are saved, because a flag might claim that the file is open. Whatever is missed or
-fails here, the loader still compares each repeated batch with the original.
+the new worker is left to make it again. So are flags, and attributes that had no value at the start, because
+they may say that the file is open. The other attributes are saved. Whatever is missed or fails here, the loader
+still compares each repeated batch with the original.
 
 A spawned worker runs this file by path, so it imports nothing of ours at its top (see worker_link.py).
 """
@@ -258,19 +259,27 @@ def _name(path: Path) -> str:
     return ".".join(map(str, path))
 
 
+def _may_mark_opening(value: object, first_signature: str | None) -> bool:
+    return type(value) is bool or first_signature in (None, _describe(None).signature)
+
+
 def report(baseline: Signatures, folders: list[str], library_folders: set[str]) -> dict[str, Any] | None:
     """Runs in a worker. Returns its changes, or why they cannot be saved. None if there are none."""
     try:
         changed = {path: part.value for path, part in _survey_worker(baseline).items()
                    if len(path) > 1 and (baseline.get(path) != part.signature or _is_iterator(part.value))}
-        has_descriptor = any(DESCRIPTOR.search(_name(path)) for path in changed)
-        if has_descriptor or any(_digest(value, takes_objects=True) is None for value in changed.values()):
-            changed = {path: value for path, value in changed.items() if _read_generator(value) is not None}
-        if not changed:
+        paths = [path for path, value in changed.items()
+                 if not DESCRIPTOR.search(_name(path)) and _digest(value, takes_objects=True) is not None]
+        saved: dict[str, Any] = {}
+        if len(paths) < len(changed):
+            saved["generators"] = [path for path in paths if _read_generator(changed[path]) is not None]
+            paths = [path for path in paths
+                     if path in saved["generators"] or not _may_mark_opening(changed[path], baseline.get(path))]
+        if not paths:
             return None
-        variables = {_name(path): value for path, value in changed.items()}
+        variables = {_name(path): changed[path] for path in paths}
         image = _import_images(folders, library_folders).encode(variables, {})
-        return {"paths": list(changed), "image": image.data}
+        return {**saved, "paths": paths, "image": image.data}
     except Exception as error:  # noqa: BLE001 - the worker must go on, and a restore reports it
         return {"failure": f"{type(error).__name__}: {error}"}
 
