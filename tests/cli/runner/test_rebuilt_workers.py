@@ -5,6 +5,7 @@ import signal
 import subprocess
 from contextlib import closing
 
+import pipeline_programs as pipelines
 import pytest
 import worker_programs as programs
 from cli import BUILD, REPO, Cli
@@ -164,3 +165,31 @@ def test_vector_environments_continue_exactly(cli, name):
     [libraries] = (REPO / "build/venv-libraries/lib").glob("*/site-packages")
     cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{libraries}")
     assert_continues_exactly(cli, programs.VECTOR_ENVIRONMENTS[name])
+
+
+# ---- pipelines and wrappers ----
+
+
+@pytest.mark.parametrize("name", pipelines.EXACT)
+def test_pipeline_or_wrapper_continues_exactly(cli, name):
+    assert_continues_exactly(cli, pipelines.EXACT[name])
+
+
+def test_function_that_native_code_calls_repeatedly_has_no_savepoint(cli):
+    write(cli, pipelines.SEVERAL_CALLS)
+    expected = run_plainly(cli)
+    run(cli, -signal.SIGKILL)
+    assert run(cli)[0] == expected
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", pipelines.LOADERS)
+def test_loader_continues_with_the_saved_batches(cli, name):
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), REITOS_CONTINUE="restore")
+    assert_continues_exactly(cli, pipelines.LOADERS[name])
+
+
+@pytest.mark.extended
+def test_timed_savepoint_waits_for_the_loop_around_the_optimizers_step(cli):
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON))
+    assert_continues_exactly(cli, pipelines.SIDE_LOOPS)

@@ -25,3 +25,31 @@ for source, names in [("y.backward()", ["y"]), ("grad(y, x)", ["y"]), ("print(y,
 def test_graphs_before_a_statement():
     subprocess.run([ML_PYTHON, "-c", CHECK], check=True, timeout=DEADLINE,
                    env={**os.environ, "PYTHONPATH": str(BUILD / "python")})
+
+
+FATES = """
+import torch
+from reitos.autosave.checking.reach.pending_graphs import PendingGraphs
+
+weight = torch.ones(1, requires_grad=True)
+def observe(advance, count=3):
+    graphs, kept, verdicts = PendingGraphs(), [weight * weight], []
+    for _ in range(count):
+        verdicts.append(graphs._are_leftovers(kept, "site"))
+        kept = advance(kept)
+    return verdicts
+
+def differentiate(kept):
+    torch.autograd.grad(kept[0], weight)
+    return [weight * weight]
+
+assert observe(lambda kept: [weight * weight]) == [False, True, True]
+assert not any(observe(differentiate))
+assert not any(observe(lambda kept: [kept[0] * weight])), "the next layer keeps the graph"
+assert not any(observe(lambda kept: [*kept, weight * weight])), "an episode collects its terms"
+"""
+
+
+def test_only_graphs_that_are_freed_without_backward_are_leftovers():
+    subprocess.run([ML_PYTHON, "-c", FATES], check=True, timeout=DEADLINE,
+                   env={**os.environ, "PYTHONPATH": str(BUILD / "python")})

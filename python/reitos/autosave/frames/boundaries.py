@@ -6,6 +6,7 @@ import ast
 import dis
 import gc
 import sys
+import traceback
 import types
 import weakref
 from collections.abc import Callable
@@ -22,6 +23,7 @@ from reitos.state.frames.syntax import Point
 from reitos.wording.messages import message, reason_of
 
 Site = tuple[tuple[str, int, Point], ...]  # a boundary, and the calls that lead to it
+Lines = dict[int, int]  # the line of each function on a stack, by id() of its code, which is slow to hash
 NOP = dis.opmap["NOP"]
 
 
@@ -32,6 +34,11 @@ def _site(callers: list[Level], level: Level, point: Point) -> Site:
 
 def site_of(levels: list[Level]) -> Site:
     return _site(levels[:-1], levels[-1], levels[-1].point)
+
+
+def read_lines() -> Lines:
+    """Returns where the calling thread is, without holding its frames."""
+    return {id(frame.f_code): line for frame, line in traceback.walk_stack(sys._getframe())}
 
 
 class Boundaries:
@@ -48,20 +55,22 @@ class Boundaries:
         self._code, self._host, self._on_boundary, self._guarded = code, host, on_boundary, guarded
         self._watcher = Watcher(self._on_frame, lambda frame: guarded(lambda: self._on_offset(frame)))
         self._avoided: set[Site] = set()
+        self._around: Lines | None = None  # as given to watch()
         self._called: set[types.CodeType] = set()  # since watch()
         self._postponed: float | None = None  # the argument of a watch() that could not read the frames yet
         self._stops_once_at: tuple[types.FrameType, int] | None = None
 
-    def watch(self, library_ready_at: float, avoided: set[Site]) -> str | None:
+    def watch(self, library_ready_at: float, avoided: set[Site], around: Lines | None = None) -> str | None:
         """Watches the running frames, and returns why the innermost ones are left out, if any are.
 
         A library's loop counts only if its frame still runs at `library_ready_at`. That selects training
         loops, and not those of short helpers, in which the library's own state may be half updated.
+        With `around`, only the loops that enclose those lines count.
         """
         if not self._watcher.can_start():
             self._watcher.stop()
             raise NotResumable(message("being-traced"))
-        self._avoided = avoided
+        self._avoided, self._around = avoided, around
         self._called.clear()
         self._postponed = None
         obstacle = None
@@ -95,13 +104,20 @@ class Boundaries:
                     ready_at = library_ready_at
                 if known is None or renews:
                     offsets = [offset for offset, point in level.map.boundaries.items()
-                               if _site(callers, level, point) not in self._avoided]
+                               if _site(callers, level, point) not in self._avoided
+                               and self._counts(level, point)]
                     offsets += self._watcher.exits.get(level.frame, ())
                     self._watcher[level.frame] = Offsets(offsets, ready_at)
                 callers.append(level)
         except NotResumable as error:
             return reason_of(error)
         return None
+
+    def _counts(self, level: Level, boundary: Point) -> bool:
+        if self._around is None:
+            return True
+        loop = level.map.body.loop_at(boundary)
+        return self._around.get(id(level.frame.f_code)) in range(loop.lineno, (loop.end_lineno or 0) + 1)
 
     def _on_frame(self, frame: types.FrameType) -> None:
         code = frame.f_code

@@ -123,18 +123,25 @@ def find_wait_for_children(innermost: types.FrameType) -> str:
 
 
 def _is_driven(caller: Level, frame: types.FrameType) -> bool:
-    """Returns whether the frame is a constructor, or a generator that its caller advances by one item.
+    """Returns whether the caller's call enters the frame only once, although native code lies between them.
 
-    Native code between the two then has no state, unlike in `list(generator)` or `map(train, seeds)`.
+    That holds for a constructor, a function below a native decorator, and a generator that is advanced by one
+    item. The native code then has no state, unlike in `list(generator)` or `map(train, seeds)`.
     """
     if caller.call() is None or caller.comprehension is not None:
         return False
     node = caller.path[-1]
-    if not frame.f_code.co_flags & inspect.CO_GENERATOR:
-        return frame.f_code.co_name == "__init__" and isinstance(node, ast.Call) and not any(
-            isinstance(inner, ast.Call) and inner is not node for inner in ast.walk(node))
     called = getattr(node, "func", None)
-    return isinstance(node, ast.YieldFrom) or getattr(called, "id", getattr(called, "attr", "")) in ADVANCING
+    name = getattr(called, "id", getattr(called, "attr", ""))
+    if frame.f_code.co_flags & inspect.CO_GENERATOR:
+        return isinstance(node, ast.YieldFrom) or name in ADVANCING
+    if not isinstance(node, ast.Call) or frame.f_code.co_name in ("__new__", "__del__"):
+        return False
+    if frame.f_code.co_name == "__init__":  # the class is no longer on the stack, so the source must tell
+        if name == type(frame_reader.value_of(frame, "self")).__name__:
+            return True
+        return not any(isinstance(inner, ast.Call) and inner is not node for inner in ast.walk(node))
+    return not caller.stack().calls_directly(frame) and caller.stack().calls_wrapper()
 
 
 def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -> None:

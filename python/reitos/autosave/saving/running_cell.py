@@ -9,6 +9,7 @@ The normal path:
 1. The host's timer calls poll(). If the Schedule says that a savepoint is due, poll() asks the main thread to
    run _on_poll() between two bytecodes.
 2. _on_poll() calls watch(), which traces the running loops until one of them reaches a boundary.
+   It prefers the loops around the training's step to those of a logger or a plot.
 3. _on_boundary() captures the position, and _save() saves it with the variables. Tracing then stops.
    A rank first checks that the others can meet it, because a capture is costly.
    durability.py decides whether that savepoint goes to disk now.
@@ -54,7 +55,7 @@ from reitos.autosave.checking.rehearsal.rehearsals import Rehearsals
 from reitos.autosave.checking.witness.service import Witnessing
 from reitos.autosave.files.inputs.run_inputs import RunInputs
 from reitos.autosave.frames import call_stack, displays, lightning_display, progress, watcher
-from reitos.autosave.frames.boundaries import Boundaries, Site, site_of
+from reitos.autosave.frames.boundaries import Boundaries, Lines, Site, read_lines, site_of
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.records.savepoint import SavedCell
@@ -100,6 +101,7 @@ VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects 
 PENDING_GRAPH = message("backward-pending")
 LIBRARY_PATIENCE_S = 0.25  # see Boundaries.watch()
 EARLY_PATIENCE_S = 0.1  # the same, while another cell waits for the GPU
+STEP_RECENT_S = 10  # for this long after an optimizer's step, a savepoint waits for the loops around it
 PARKED_SAVES_MAX = 4  # at one boundary; a save that cannot replace a deferred one needs a second attempt
 SEARCH_SHARE = 0.0005  # of the interval: the time that each poll may spend on boundaries with pending graphs
 
@@ -155,6 +157,8 @@ class RunningCell:
         # Where to save.
         self._boundaries = Boundaries(self.code, host, self._on_boundary, self._guarded,
                                       self.pause.raise_if_stopped)
+        self._step_lines: Lines = {}  # of the last step of an optimizer
+        self._stepped_at = -math.inf
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
         self._attempt_started = 0.0  # the thread's time when _guarded() started, or a save in it ended
@@ -406,16 +410,28 @@ class RunningCell:
             return
         if not self.schedule.wants_boundary():
             return
-        self.watch(library_ready_at)
+        self.watch(library_ready_at, self._choose_lines())
         if self.interruption.is_waiting:
             return  # it has its own deadline
         if self._boundaries.is_futile() and not self.schedule.urgent:
             self._abandon_search()
         self.pause.explain_delay(self.execution.obstacle)
 
+    def _choose_lines(self) -> Lines | None:
+        """Returns the lines whose enclosing loops are to take the savepoint, or None if any loop may.
+
+        A loop that only starts during the search is usually a short one beside the work. Its passes are few, so
+        the witness has little to compare, and a library may be in the middle of a request or a drawing.
+        """
+        is_pressing = self.schedule.is_forced() or self.schedule.parking or self.schedule.is_due_before_limit()
+        if is_pressing or self._may_retry_sites():
+            return None
+        return self._step_lines if time.monotonic() - self._stepped_at < STEP_RECENT_S else read_lines()
+
     def _abandon_search(self) -> None:
         """Stops tracing, which slows Python code down, and refuses any request to pause or step aside."""
         self._boundaries.stop()
+        self._stepped_at = -math.inf  # the training's loop may have ended
         if self.schedule.parking:
             self.parking.withdraw()
             if not self.schedule.resumable_is_due():
@@ -428,13 +444,13 @@ class RunningCell:
             self.pause.refuse(self.obstacles.reported)
             self._saver.status_changed.emit()
 
-    def watch(self, library_ready_at: float) -> None:
+    def watch(self, library_ready_at: float, around: Lines | None = None) -> None:
         """Traces the running loops. Those of libraries count once time.monotonic() is `library_ready_at`."""
         self._search_time = 0.0
         if not self.rebuilding.is_setting_up:
-            self._guarded(functools.partial(self._start_tracing, library_ready_at))
+            self._guarded(functools.partial(self._start_tracing, library_ready_at, around))
 
-    def _start_tracing(self, library_ready_at: float) -> None:
+    def _start_tracing(self, library_ready_at: float, around: Lines | None = None) -> None:
         self.witness.suspend()
         if self.schedule.urgent and not self._has_final_attempt:
             self._has_final_attempt = True
@@ -442,9 +458,9 @@ class RunningCell:
         avoided = set(self.obstacles.by_site)
         if self._may_retry_sites():
             avoided.clear()
-        obstacle = self._boundaries.watch(library_ready_at, avoided)
+        obstacle = self._boundaries.watch(library_ready_at, avoided, around)
         if self.rebuilding.on_search(obstacle):  # loops that only rebuilding can reach count from now on
-            obstacle = self._boundaries.watch(library_ready_at, avoided)
+            obstacle = self._boundaries.watch(library_ready_at, avoided, around)
         if obstacle and self.obstacles.is_empty():
             self.obstacles.reported = self._activity.command_obstacle or obstacle
 
@@ -581,7 +597,7 @@ class RunningCell:
     def _awaits_backward(self, levels: list[Level]) -> bool:
         """Returns whether an autograd graph rules this boundary out. Skips the loop once checks get costly."""
         started = time.monotonic()
-        if not self._graphs.exist(levels):
+        if not self._graphs.exist(levels, site_of(levels)):
             return False
         self._decline_at(PENDING_GRAPH, levels)
         self._search_time += time.monotonic() - started
@@ -763,8 +779,14 @@ class RunningCell:
         return self.execution.last_name != previous_savepoint
 
     def after_optimizer_step(self) -> None:
-        """Takes a snapshot if one is due, for training that reaches no boundary. Ignores other threads."""
-        if self.schedule.snapshot_is_due(False) and threading.current_thread() is threading.main_thread():
+        """Notes the place, and takes a snapshot if one is due, for training that reaches no boundary.
+
+        It ignores other threads.
+        """
+        if threading.current_thread() is not threading.main_thread():
+            return
+        self._step_lines, self._stepped_at = read_lines(), time.monotonic()
+        if self.schedule.snapshot_is_due(False):
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 
     def _save_snapshot(self, where: str) -> None:

@@ -206,6 +206,16 @@ class Stack:
         # While a bound method runs, the interpreter may put the receiver in its slot.
         return any(called is value for value in _first_argument(callee))
 
+    def calls_wrapper(self) -> bool:
+        """Returns whether the running call, which must be a native one, is of a decorator's object.
+
+        Such an object has `__wrapped__`, like those of wrapt and lru_cache(). It calls one function once.
+        """
+        [called] = self._read_slot() or self._read_slot()
+        while type(called) in (types.MethodType, functools.partial):
+            called = called.func if type(called) is functools.partial else called.__func__
+        return inspect.getattr_static(called, "__wrapped__", None) is not None
+
 
 def _code_of(called: Any) -> types.CodeType | None:
     for _ in range(WRAPPERS_MAX):

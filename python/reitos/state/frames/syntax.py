@@ -43,6 +43,14 @@ class Body:
                 paths += [(*path, child) for child in ast.iter_child_nodes(path[-1]) if child._fields]
         return paths
 
+    def loop_at(self, boundary: Point) -> ast.For | ast.While:
+        """Returns the loop that has this boundary between two of its iterations."""
+        path = self.paths[boundary[1]]
+        if boundary[0] != NEXT_ITEM and len(path) > 1 and isinstance(path[-2], ast.While):
+            return path[-2]
+        assert isinstance(path[-1], (ast.For, ast.While))
+        return path[-1]
+
 
 def number_of(node: ast.AST) -> int:
     """0 for a node that is neither part of a Body nor a copy of such a part."""

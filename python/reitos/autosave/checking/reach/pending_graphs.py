@@ -1,7 +1,11 @@
 """Finds autograd graphs that await backward(). They are not saved, so a cell could not continue with one.
 
 Many graphs are never differentiated, such as that of a validation loss. Only variables whose values can flow
-into a call of backward() or grad() therefore count.
+into a call of backward() or grad() therefore count. In a library's code, any value may.
+
+The rest is observed. If the graphs that were found at a boundary have been freed without being differentiated
+when the loop is next examined there, their successors are leftovers too, such as activations that a model keeps
+for plots. If that is wrong, backward() raises an error in the continued run (state/pytorch/autograd.py).
 """
 
 from __future__ import annotations
@@ -12,8 +16,10 @@ import sys
 import types
 import weakref
 from collections.abc import Iterator
+from typing import Any
 
 from reitos.analysis.names import codes
+from reitos.autosave.frames.boundaries import Site
 from reitos.autosave.frames.call_stack import Level, is_library, is_toolkit
 from reitos.state.common import user_code
 from reitos.state.common.own_time import unqueued_clock
@@ -103,11 +109,31 @@ def _tensors_in(roots: list[object], tensor_type: type) -> list[object]:
     return [value for value in Traversal(parts_of, OBJECTS_MAX).visit(*roots) if is_a(value, tensor_type)]
 
 
+class Fate:
+    """Observes what becomes of the graphs of some tensors, without keeping them alive."""
+
+    def __init__(self, tensors: list[Any]) -> None:
+        def note_backward(gradients: object) -> None:
+            self.was_differentiated = True
+
+        self.was_differentiated = False
+        self.count = len(tensors)
+        # Only the graphs' nodes hold the hook. They may outlive their tensors, as parts of a later graph.
+        self._hook = weakref.ref(note_backward)
+        for tensor in tensors:
+            tensor.grad_fn.register_prehook(note_backward)
+
+    def is_open(self) -> bool:
+        return self._hook() is not None
+
+
 class PendingGraphs:
     def __init__(self) -> None:
+        self._fates: dict[Site, Fate] = {}
         self._first_seen: dict[int, tuple[weakref.ref[object], float]] = {}
 
-    def exist(self, levels: list[Level]) -> bool:
+    def exist(self, levels: list[Level], site: Site | None = None) -> bool:
+        """Returns whether a graph awaits backward(). `site` is the boundary, if the levels are at one."""
         torch = sys.modules.get("torch")
         if torch is None or not hasattr(torch, "Tensor"):
             return False
@@ -123,9 +149,18 @@ class PendingGraphs:
                 roots += values + level.stack().values
                 differentiates = True
         with torch._C.DisableTorchFunction():
-            ages = [self._age(tensor) for tensor in _tensors_in(roots, torch.Tensor)
-                    if autograd.graph_status(tensor) == autograd.LIVE]
-        return any(age < ABANDONED_S for age in ages)
+            tensors = [tensor for tensor in _tensors_in(roots, torch.Tensor)
+                       if autograd.graph_status(tensor) == autograd.LIVE and self._age(tensor) < ABANDONED_S]
+            return bool(tensors) and not (site and self._are_leftovers(tensors, site))
+
+    def _are_leftovers(self, tensors: list[object], site: Site) -> bool:
+        fate = self._fates.get(site)
+        if fate and fate.was_differentiated:
+            return False
+        is_freed = fate is not None and not fate.is_open()
+        if fate is None or is_freed or len(tensors) < fate.count:  # the last if one counts as abandoned by now
+            self._fates[site] = Fate(tensors)
+        return fate is not None and is_freed and len(tensors) <= fate.count  # another one has no known fate
 
     @staticmethod
     def find_at_top_level(body: Body, statement: ast.stmt, namespace: dict[str, object]) -> list[str]:

@@ -95,7 +95,7 @@ class Follower:
         with contextlib.suppress(NotResumable):  # it only has the name of a function on a route
             code_map = self._code.map_of(code) if is_top_level else frame_reader.source_of(code)[1]
             for offset, point in code_map.boundaries.items():
-                if places.label_of(code_map.body, places.loop_at(code_map.body, point)) in labels:
+                if places.label_of(code_map.body, code_map.body.loop_at(point)) in labels:
                     followed.add(offset)
 
     def _on_offset(self, frame: types.FrameType) -> None:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from reitos.autosave.frames import call_stack, progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.frames import comprehensions, frame_reader
-from reitos.state.frames.syntax import NEXT_ITEM, Body, Point, walk_scope
+from reitos.state.frames.syntax import Body, walk_scope
 from reitos.state.objects import attributes
 
 TOP_LEVEL = "<module>"
@@ -46,15 +46,6 @@ def _words_of(node: ast.AST) -> str:
     return type(node).__name__.lower()
 
 
-def loop_at(body: Body, point: Point) -> Loop:
-    """Returns the loop that has this boundary."""
-    path = body.paths[point[1]]
-    if point[0] != NEXT_ITEM and len(path) > 1 and isinstance(path[-2], ast.While):
-        return path[-2]
-    assert isinstance(path[-1], (ast.For, ast.While))
-    return path[-1]
-
-
 @functools.lru_cache(CACHED)
 def label_of(body: Body, node: ast.AST) -> str:
     """Returns the words of a loop or call, and how many with the same words precede it."""
@@ -74,7 +65,7 @@ def function_of(level: Level) -> str:
 
 def own_loop(levels: list[Level]) -> Loop:
     """Returns the loop at whose boundary the last level is."""
-    return loop_at(levels[-1].map.body, levels[-1].point)
+    return levels[-1].map.body.loop_at(levels[-1].point)
 
 
 def route_of(levels: list[Level]) -> Route:

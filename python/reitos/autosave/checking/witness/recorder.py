@@ -226,7 +226,7 @@ class Recorder:
             body = level.map.body
             for offset, point in level.map.boundaries.items():
                 if any(offset in span for span in spans):
-                    hop = Hop(places.function_of(level), places.label_of(body, places.loop_at(body, point)))
+                    hop = Hop(places.function_of(level), places.label_of(body, body.loop_at(point)))
                     routes.append((*places.calls_to(levels[:depth]), hop))
         own = [series.route for series in self._series[:1] if series.route in routes]
         return own or routes

@@ -16,7 +16,6 @@ import types
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos.autosave.checking.witness import places
 from reitos.autosave.continuing.corrections import edits
 from reitos.state.frames import comprehensions
 from reitos.state.frames.syntax import BEFORE, NEXT_ITEM, Body, Point, number_of
@@ -73,7 +72,7 @@ class RouteStep:
         kind, path = self.point[0], self.path
         is_in_while = kind == BEFORE and (isinstance(path[-2], ast.While) or isinstance(path[-1], ast.While))
         if self.is_last and (kind == NEXT_ITEM or is_in_while):
-            return places.loop_at(self.body, self.point)
+            return self.body.loop_at(self.point)
         return None
 
     @functools.cached_property
@@ -117,4 +116,4 @@ class RouteStep:
 
     def is_stop(self, point: Point, stop: ast.stmt) -> bool:
         """Returns whether a boundary of the running code belongs to this stop."""
-        return number_of(places.loop_at(self.body, point)) == number_of(stop)
+        return number_of(self.body.loop_at(point)) == number_of(stop)

@@ -1,0 +1,140 @@
+"""Programs with data pipelines and wrappers, for test_rebuilt_workers.py. They follow worker_programs.py."""
+
+# As after a long search for a loop that can be re-entered.
+IMPATIENT = """
+def stop_searching():
+    if "reitos.script.running.run" in sys.modules:
+        sys.modules["reitos.autosave.service"]._active.rebuilding._blocked_since = 1e-9
+"""
+LOOP = """
+    total = 0
+    for step in range(8):
+        total += step * factor
+        stop_searching()
+        finish(step, total)
+"""
+
+# These continue exactly, without PyTorch.
+EXACT = {
+    "native decorator": IMPATIENT + "import functools\n@functools.lru_cache\ndef main(factor=3):" + LOOP,
+    "constructor": IMPATIENT + "main = lambda: Fit(abs(-3))\nclass Fit:\n  def __init__(self, factor):" + LOOP,
+}
+
+SEVERAL_CALLS = IMPATIENT + "def main():\n    print(list(map(train, [2, 3])))\ndef train(factor):" + LOOP
+
+EPOCHS = """
+    step = -5
+    for epoch in range(5):
+        for batch in loader:
+            finish(step, batch.tolist())
+            step += 1
+"""
+ROWS = """
+import torch
+
+class Rows(torch.utils.data.Dataset):
+    table, passes = None, 0
+
+    def __len__(self):
+        return 3
+
+    def __getitem__(self, index):
+        return self.table[index] + 10 * self.passes
+"""
+
+# These continue exactly, with PyTorch.
+LOADERS = {
+    "own __iter__": ROWS + """
+class Loader(torch.utils.data.DataLoader):
+    def __iter__(self):
+        self.dataset.table = torch.arange(3)
+        batches = super().__iter__()
+        self.dataset.table = None
+        yield from batches
+
+def main():
+    torch.manual_seed(0)
+    loader = Loader(Rows(), shuffle=True, num_workers=1)""" + EPOCHS,
+    "own __iter__ that counts": ROWS + """
+class Loader(torch.utils.data.DataLoader):
+    def __iter__(self):
+        self.dataset.table = torch.arange(3)
+        self.dataset.passes += 1
+        return super().__iter__()
+
+def main():
+    loader = Loader(Rows(), num_workers=1)""" + EPOCHS,
+    "counter beside a file": """
+import torch
+
+class Stream(torch.utils.data.IterableDataset):
+    def __init__(self):
+        self.file, self.is_open, self.passes = None, False, 0
+
+    def __iter__(self):
+        if not self.is_open:
+            self.file, self.is_open = open("helper.py", "rb"), True
+        self.passes += 1
+        return iter(os.pread(self.file.fileno(), 3, self.passes))
+
+def main():
+    loader = torch.utils.data.DataLoader(Stream(), num_workers=1, persistent_workers=True)""" + EPOCHS,
+    "number of an open shard": """
+import torch
+
+class Shards(torch.utils.data.Dataset):
+    def __init__(self):
+        self.file, self.shard = None, -1
+
+    def __len__(self):
+        return 3
+
+    def __getitem__(self, index):
+        if self.shard != 0:
+            self.file, self.shard = open("helper.py", "rb"), 0
+        return os.pread(self.file.fileno(), 1, index)[0]
+
+def main():
+    loader = torch.utils.data.DataLoader(Shards(), num_workers=1, persistent_workers=True)""" + EPOCHS,
+    "long pass": """
+import torch
+if module := sys.modules.get("reitos.state.pytorch.loader_passes"):
+    module.INDICES_MAX = 7
+
+def main():
+    torch.manual_seed(0)
+    for step, batch in enumerate(torch.utils.data.DataLoader(range(15), shuffle=True, num_workers=1), -7):
+        finish(step, batch.tolist())
+""",
+}
+
+# The savepoint is due in step 2, as by the timer, and a helper's loop comes before the training's boundary.
+SIDE_LOOPS = """
+import torch
+
+def make_due():
+    if "reitos.script.running.run" in sys.modules and not os.path.exists("cue-kill"):
+        cell = sys.modules["reitos.autosave.service"]._active
+        cell.schedule.skips_interval = True
+        cell._on_poll(0)
+
+def report(step):
+    for line in range(2):
+        if step == 2 and not line:
+            make_due()
+        print("report", step, line)
+
+def main():
+    weight = torch.ones(1, requires_grad=True)
+    optimizer = torch.optim.SGD([weight], lr=0.25)
+    if "reitos.script.running.run" in sys.modules:
+        sys.modules["reitos.autosave.service"].observe_optimizer_steps()
+    for step in range(8):
+        print("step", step, weight.item(), flush=True)
+        weight.sum().backward()
+        optimizer.step()
+        report(step)
+        for group in optimizer.param_groups:
+            print("rate", group["lr"], flush=True)
+        kill_if(step == 5)
+"""
