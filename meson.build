@@ -87,7 +87,7 @@ shared_library('reitos-gate', gate_sources, include_directories: src, c_args: ga
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: libc,
   override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: private_dir)
 shared_library('reitos-audit', audit_sources, include_directories: src, c_args: '-fno-sanitize=all',
-  link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
+  link_args: ['-fno-sanitize=all', '-Wl,-z,now'], gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
   override_options: ['b_sanitize=none'], install: true, install_dir: private_dir)
 shared_library('reitos-trace', trace_sources, include_directories: src, c_args: '-fno-sanitize=all',
   link_args: ['-fno-sanitize=all', '-Wl,-Bsymbolic', '-Wl,-z,nodelete'], gnu_symbol_visibility: 'hidden',

@@ -38,11 +38,12 @@ COMMAND = "base wire cli/core cli/commands"
 # group -> {folder or main program, as #include names it -> folders that it may include}
 LAYERS = {
     "src/common": {
-        "base": "",
+        "preload": "",  # loaded into users' processes: libc only
+        "audit": "preload",  # likewise
+        "base": "preload audit",
         "wire": "base",
         "meta": "base wire",
         "proc": "base",
-        "audit": "",  # loaded into users' processes: libc only
     },
     "src/saving": {
         "store": "base",
@@ -54,7 +55,7 @@ LAYERS = {
         "runs": "base mirror store state meta history",
     },
     "src/scheduling": {
-        "gate": "",  # loaded into users' processes: libc only
+        "gate": "preload",  # loaded into users' processes: libc only
         "device": "base",
         "footprint": "base device proc",
         "sched": "base",

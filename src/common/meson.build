@@ -1,5 +1,6 @@
+subdir('preload')
+subdir('audit')
 subdir('base')
 subdir('wire')
 subdir('meta')
 subdir('proc')
-subdir('audit')

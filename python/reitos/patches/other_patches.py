@@ -19,7 +19,8 @@ Patch("The CUDA driver's entry points, through libreitos-gate.so (C)",
 Patch("The C library's calls that start programs, through libreitos-gate.so (C)",
       "With shared GPUs, keeps child processes in the queue when LD_PRELOAD is replaced.")
 Patch("The C library's file and process calls, through libreitos-audit.so (C)",
-      "Under reitos repeat and with a task cache, records what a cell or task reads and writes.")
+      "Lists the files that native code and child processes write, and keeps those that they would destroy. "
+      "Under reitos repeat and with a task cache, it also records reads.")
 Patch("The C library's input and output, through libreitos-trace.so (C)",
       "While a trace is recorded, follows data between functions and processes.")
 

@@ -73,6 +73,8 @@ class ScratchProcess:
         ours = {name: value for name, value in variables.items()
                 if environment.OURS.fullmatch(name) and not name.startswith(GATE_PREFIX)}
         entries = [f"{name}={value}" for name, value in variables.items() if name not in ours]
+        ours.pop("REITOS_WRITES", None)
+        entries.append("REITOS_WRITES=")  # its writes are not the run's
         request = Request(os.getpid(), birth_of(os.getpid()), module, pickle.dumps(job), folder, files, lock,
                           ours, limits)
         with open(memory_file("scratch"), "r+b") as file:

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/config/installed.h"
+#include "base/process/observed.h"
 
 #define LAUNCHER "python/reitos/loader.py"
 #define FIXED_ARGS_MAX 6
@@ -59,6 +60,7 @@ int python_module_exec(const struct python_module *module, struct err *e)
     if (rc < 0)
         return rc;
     autofree const char **argv = make_argv(module, launcher);
-    execvp(module->python, (char *const *)argv);
+    autofree char **env = module->is_observed ? observed_environment(argv[0], environ) : NULL;
+    execvpe(module->python, (char *const *)argv, env ? env : environ);
     return err_set(e, ERR_UNAVAILABLE, "cannot start %s: %s", module->python, strerror(errno));
 }

@@ -11,6 +11,7 @@ struct python_module {
     const char *const *args;    /* sys.argv[1:], terminated by NULL */
     const char *const *options; /* of the interpreter, terminated by NULL; optional */
     bool isolated;              /* also ignore PYTHONPATH and the user's site-packages */
+    bool is_observed;           /* by libreitos-audit.so; only for python_module_exec() */
 };
 
 /* As child_run(), but child.argv is ignored. ERR_UNAVAILABLE if the package is missing. */

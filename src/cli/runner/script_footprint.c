@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/process/observed.h"
 #include "base/process/proc.h"
 #include "base/sys.h"
 #include "footprint/claim.h"
@@ -134,6 +135,7 @@ static _Noreturn void be_watcher(const char *data, pid_t pid, uint64_t start, co
     for (size_t i = 0; i < COUNTOF(ignored); i++)
         signal(ignored[i], SIG_IGN);
     prctl(PR_SET_NAME, "reitos-meter");
+    observed_clear(environ);
     close_files();
     struct script_footprint *f = create(data, pid, script, claim);
     report(f, true, 0, NULL);

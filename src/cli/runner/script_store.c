@@ -16,6 +16,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/process/observed.h"
 #include "cli/runner/keep.h"
 #include "cli/runner/script_footprint.h"
 
@@ -57,6 +58,7 @@ static void detach(void)
     static const int ignored[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
     for (size_t i = 0; i < COUNTOF(ignored); i++)
         signal(ignored[i], SIG_IGN);
+    observed_clear(environ);
     setsid();
     prctl(PR_SET_NAME, "reitos-store"); /* by which command_process.c finds it */
     autofd int null = open("/dev/null", O_RDWR | O_CLOEXEC);

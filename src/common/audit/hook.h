@@ -4,11 +4,28 @@
 #define REITOS_AUDIT_HOOK_H
 
 #include <dlfcn.h>
+#include <errno.h>
 #include <stdlib.h>
 
 #include "audit/log.h"
 
-/* Returns libc's definition of `name`, cached in *slot. Aborts if there is none. */
+/* The section `hook_slots` holds one for each hook. */
+struct hook_slot {
+    void *_Atomic next;
+    const char *name;
+};
+
+/* The handle in which dlsym() finds the hooks' successors. Each library defines it. */
+extern __attribute__((visibility("hidden"))) void *hook_scope;
+
+/* A program that probes for a function, such as statx(), finds the hook even if libc is too old. */
+static inline long hook_fail(void)
+{
+    errno = ENOSYS;
+    return -1;
+}
+
+/* Returns the next definition of `name`, usually libc's, cached in *slot. */
 static inline void *hook_find_next(void *_Atomic *slot, const char *name)
 {
     /* __xstat and its relatives, which manylinux wheels call, may have no default version. */
@@ -16,30 +33,32 @@ static inline void *hook_find_next(void *_Atomic *slot, const char *name)
     void *next = *slot;
     if (next)
         return next;
-    next = dlsym(RTLD_NEXT, name);
+    next = dlsym(hook_scope, name);
     for (size_t i = 0; !next && i < sizeof versions / sizeof *versions; i++)
-        next = dlvsym(RTLD_NEXT, name, versions[i]);
-    if (!next)
-        abort();
-    *slot = next;
-    return next;
+        next = dlvsym(hook_scope, name, versions[i]);
+    *slot = next ? next : (void *)hook_fail;
+    return *slot;
 }
+
+#define HOOK_SLOT(function)      \
+    static struct hook_slot slot \
+        __attribute__((section("hook_slots"), aligned(8))) = {.name = #function}
 
 /* NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and parameter lists */
 #define HOOK_DECLARE(type, name, params) AUDIT_EXPORT type hook_##name params __asm__(#name)
 
 /* Evaluates `before`, calls libc's function, then evaluates `after`, which can use `result`. */
-#define HOOK_AROUND(type, name, params, args, before, after) \
-    HOOK_DECLARE(type, name, params);                        \
-    type hook_##name params                                  \
-    {                                                        \
-        static void *_Atomic slot;                           \
-        type(*next) params = hook_find_next(&slot, #name);   \
-        before;                                              \
-        type result = next args;                             \
-        after;                                               \
-        return result;                                       \
-    }                                                        \
+#define HOOK_AROUND(type, name, params, args, before, after)    \
+    HOOK_DECLARE(type, name, params);                           \
+    type hook_##name params                                     \
+    {                                                           \
+        HOOK_SLOT(name);                                        \
+        type(*next) params = hook_find_next(&slot.next, #name); \
+        before;                                                 \
+        type result = next args;                                \
+        after;                                                  \
+        return result;                                          \
+    }                                                           \
     struct hook_requires_semicolon
 
 #define HOOK(type, name, params, args, before) \

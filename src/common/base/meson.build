@@ -48,9 +48,11 @@ base_lib = static_library('base',
   'process/daemon_lock.c',
   'process/detach.c',
   'process/notify_command.c',
+  'process/observed.c',
   'process/proc.c',
   'process/service_notify.c',
   'process/stop_deadline.c',
+  program_file_sources,
   include_directories: src, dependencies: [uv, jansson, crypto, libc])
 base = declare_dependency(link_with: base_lib, include_directories: src,
   dependencies: [uv, jansson, crypto, libc])

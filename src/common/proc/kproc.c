@@ -14,6 +14,7 @@
 #include "base/files/fs.h"
 #include "base/list.h"
 #include "base/process/cgroup.h"
+#include "base/process/observed.h"
 #include "base/sys.h"
 
 #define RECENT 128 /* exits of processes that nobody watched yet */
@@ -299,13 +300,14 @@ int kproc_spawn(const struct kproc_spec *s, pid_t *ret, struct err *e)
 {
     if (!s->argv || !s->argv[0])
         return err_set(e, ERR_INVALID, "empty argv");
+    autofree char **observed = s->is_observed ? observed_environment(s->argv[0], s->envp) : NULL;
     pid_t parent = getpid();
     pid_t pid = fork();
     if (pid < 0)
         return err_errno(e, errno, "starting %s", s->argv[0]);
     if (pid == 0) {
         child_setup(s, parent);
-        execvpe(s->argv[0], s->argv, s->envp);
+        execvpe(s->argv[0], s->argv, observed ? observed : s->envp);
         die("cannot run", s->argv[0], errno);
     }
     *ret = pid;

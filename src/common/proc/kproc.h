@@ -9,6 +9,7 @@
 #ifndef REITOS_KERNEL_KPROC_H
 #define REITOS_KERNEL_KPROC_H
 
+#include <stdbool.h>
 #include <sys/types.h>
 #include <uv.h>
 
@@ -24,6 +25,7 @@ struct kproc_spec {
     const char *log;                          /* stdout and stderr are appended to this file */
     int keep_fd;                              /* becomes descriptor 3; -1: none */
     const struct proc_attributes *attributes; /* NULL: those of this process */
+    bool is_observed;                         /* by libreitos-audit.so */
 };
 
 /* Becomes subreaper and begins to reap on SIGCHLD. Once per process. */

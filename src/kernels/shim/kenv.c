@@ -40,6 +40,7 @@ json_t *kenv_make(const json_t *add, const char *hash_seed, const char *id)
     json_object_foreach((json_t *)add, name,
                         value) if (json_is_string(value) && *name && !strchr(name, '='))
         json_object_set(env, name, value);
+    json_object_del(env, "REITOS_WRITES"); /* the journal of a run that has started the client */
     if (has_hash_seed(env)) {
         json_object_set_new(env, SEED_GIVEN, json_string("1"));
     } else {

@@ -136,7 +136,8 @@ static void spawn(struct kernel *k, const json_t *env, bool is_early)
                            .cwd = cwd,
                            .log = k->files.log,
                            .keep_fd = -1,
-                           .attributes = &attributes};
+                           .attributes = &attributes,
+                           .is_observed = kept != given};
     int rc = kproc_spawn(&s, &pid, &e);
     kenv_free(argv);
     kenv_free(envp);

@@ -198,7 +198,8 @@ static int launch(struct zygote *z, int fd, struct err *e)
     autofree char *log = xasprintf("%s/run/zygote.log", c->data);
     char *argv[] = {z->python, (char *)c->script, (char *)"--preload", z->preload, NULL};
     char **env = kenv_array(z->env);
-    struct kproc_spec s = {.argv = argv, .envp = env, .cwd = "/", .log = log, .keep_fd = fd};
+    struct kproc_spec s = {
+        .argv = argv, .envp = env, .cwd = "/", .log = log, .keep_fd = fd, .is_observed = true};
     int rc = kproc_spawn(&s, &z->pid, e);
     kenv_free(env);
     return rc;

@@ -10,7 +10,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     char interpreter[PROGRAM_INTERPRETER_MAX];
-    if (program_classify((const char *)data, size, interpreter) == PROGRAM_SCRIPT)
+    uint64_t loader;
+    if (program_classify((const char *)data, size, interpreter, &loader) == PROGRAM_SCRIPT &&
+        strcmp(interpreter, "/bin/sh") != 0)
         assert(!strchr(interpreter, '\n') && memmem(data, size, interpreter, strlen(interpreter)));
     return 0;
 }

@@ -4,10 +4,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "gate/child_environment.h"
 #include "gate/named_gpus.h"
 #include "gate/visible.h"
 #include "gpu/gate_server.h"
+#include "preload/child_environment.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -15,15 +15,13 @@ static void build_environment(char *text)
 {
     autofree char *preload = xasprintf(PRELOAD_ENV "=%s", text);
     autofree char *socket = xstrdup(GATE_ENV_SOCKET "=gate");
-    struct child_environment e = {(char *[]){preload, text, NULL}, (char *[]){text, socket, NULL},
-                                  GATE_LIBRARY};
-    size_t size = child_environment_size(&e);
-    if (!size)
-        return;
-    autofree char **env = xmalloc(size);
+    struct child_environment e = {.given = (char *[]){preload, text, NULL},
+                                  .library = GATE_LIBRARY,
+                                  .offered = (char *[]){text, socket, NULL}};
+    autofree char **env = xmalloc(child_environment_size(&e));
     child_environment_build(&e, env);
-    e.given = env;
-    assert(child_environment_size(&e) == 0);
+    assert(strstr(child_environment_value(env, PRELOAD_ENV), GATE_LIBRARY));
+    assert(child_environment_find(env, GATE_ENV_SOCKET));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -163,7 +163,8 @@ def test_magic_traces_a_running_kernel_and_its_workers(cli):
         "subprocess.run([sys.executable, 'child.py']);",
         "%reitos trace off",
         "import os\noutside()\nprint([value for value in os.environ.values() if 'reitos-trace.so' in value])"]))
-    cli.write("child.py", "def in_child(): pass\nin_child()")
+    cli.write("child.py", "assert 'libreitos-audit' in open('/proc/self/maps').read()\n"
+                          "def in_child(): pass\nin_child()")
     cli("run", "in.ipynb", "out.ipynb", timeout=scaled(170), stdin=subprocess.DEVNULL)
     cells = cli.read("out.ipynb")["cells"]
     assert (text_of(cells[3]), text_of(cells[5])) == ("[9]\n", "[]\n")

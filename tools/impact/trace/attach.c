@@ -27,6 +27,7 @@ struct object {
     const Elf64_Dyn *dynamic;
 };
 
+void *hook_scope = RTLD_NEXT;
 static const void *patched[REMEMBERED_MAX];
 static size_t patched_count, redirected_count;
 static unsigned long long unload_count;
@@ -113,8 +114,19 @@ static int patch_object(struct dl_phdr_info *info, size_t size, void *unused)
     return error;
 }
 
+/* The successor of a library that was not preloaded is libc itself. The redirected calls would then
+ * bypass libreitos-audit.so. */
+static void follow_audit_library(void)
+{
+    void *audit = dlopen("libreitos-audit.so", RTLD_LAZY | RTLD_NOLOAD);
+    if (audit && !dlsym(dlopen(NULL, RTLD_LAZY), "reitos_trace_api"))
+        hook_scope = audit;
+}
+
 int trace_attach_hooks(void)
 {
+    if (!redirected_count)
+        follow_audit_library();
     int error = dl_iterate_phdr(patch_object, NULL);
     return error || redirected_count ? error : ENOTSUP;
 }

@@ -20,7 +20,7 @@ def _make_environment(name: str, seconds: int, error: str, event: str) -> dict[s
     details = {"REITOS_CELL_EVENT": event, "REITOS_CELL_NOTEBOOK": name,
                "REITOS_CELL_COUNT": "1", "REITOS_CELL_SECONDS": str(seconds), "REITOS_CELL_QUEUED": "0",
                "REITOS_CELL_ERROR": detail}
-    return {**os.environ, **details}
+    return {**os.environ, **details, "REITOS_WRITES": ""}  # the command's writes are not the run's
 
 
 def notify(command: str, data: str, name: str, seconds: int, error: str, event: str = "") -> None:

@@ -14,6 +14,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/process/observed.h"
 #include "base/process/proc.h"
 #include "base/sys.h"
 #include "cli/core/operand_command.h"
@@ -158,7 +159,8 @@ int command_process_run(const struct command_process *command, struct command_en
 {
     int rc = fork_and_wait(command, ret, e);
     if (rc == 0) {
-        environ = command->environment;
+        char **observed = observed_environment(command->cli->operands[0], command->environment);
+        environ = observed ? observed : command->environment;
         _exit(exec_operand_command(command->cli));
     }
     return rc < 0 ? rc : 0;

@@ -175,8 +175,11 @@ static int exec_resumably(const struct cli *c, const char *const *python, struct
     autofree const char **args = make_args(c, OWN_ARGS);
     for (size_t i = 0; i < OWN_ARGS; i++)
         args[i] = own[i];
-    struct python_module module = {
-        .python = python[0], .options = python + 1, .name = "reitos.script.command", .args = args};
+    struct python_module module = {.python = python[0],
+                                   .options = python + 1,
+                                   .name = "reitos.script.command",
+                                   .args = args,
+                                   .is_observed = true};
     return python_module_exec(&module, e);
 }
 

@@ -9,6 +9,7 @@
 #include "base/alloc.h"
 #include "base/close_fds.h"
 #include "base/files/fs.h"
+#include "base/process/observed.h"
 
 #define LOG_MAX ((size_t)16 << 20)
 #define ALIVE_FD 3
@@ -29,6 +30,8 @@ static void exec_service(char *const *argv, char *const *envp, const char *log, 
     sigset_t none;
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
+    observed_clear(environ);
+    observed_clear(envp);
     if (chdir("/") == 0)
         execve(argv[0], argv, envp);
     IGNORE_RESULT(write(2, failure, strlen(failure))); /* there is no other place to report to */

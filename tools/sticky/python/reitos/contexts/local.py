@@ -37,7 +37,9 @@ def start():
     import os, sys
     gpus, audit, package = int(sys.argv[1]), sys.argv[2], sys.argv[3].split("\\n")
     preloaded = os.environ.get("LD_PRELOAD", "")
-    if os.path.isfile(audit) and not {" ", ":"} & set(audit) and "libreitos-audit" not in preloaded:
+    with open("/proc/self/maps", "rb") as maps:  # a loaded library leaves LD_PRELOAD
+        has_tried = b"libreitos-audit" in maps.read() or "libreitos-audit" in preloaded
+    if os.path.isfile(audit) and not {" ", ":"} & set(audit) and not has_tried:
         os.environ["LD_PRELOAD"] = f"{preloaded}:{audit}".lstrip(":")
         os.execv(sys.executable, sys.orig_argv)
     import importlib.util

@@ -1,22 +1,22 @@
-/* Replaces the C library's functions that start programs, so that children stay in the queue.
+/* Replaces the C library's functions that start programs, so that a preloaded library follows a
+ * process into its children. The CUDA gate and libreitos-audit.so each have a copy.
  *
- * Each passes its call on, with the environment of child_environment.h. Shells load the gate too,
- * so this also covers `LD_PRELOAD=x program`. The parent's own environment never changes.
+ * Each function passes its call on, with the environment of child_environment.h. Shells load the
+ * library too, so this also covers `LD_PRELOAD=x program`. The parent's environment never changes.
  *
- * If the gate's file is out of reach, as after chroot(), the child starts as its parent asked. So
- * do the children of a program that makes system calls directly, or is linked statically.
+ * If the library's file is out of reach, as after chroot(), the child starts as its parent asked.
+ * So do the children of a program that makes system calls directly, or is linked statically.
  */
+#include "preload/children.h"
+
 #include <dlfcn.h>
 #include <errno.h>
 #include <stdarg.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
-
-#include "gate/child_environment.h"
-#include "gate/client.h"
-#include "gate/hooks.h"
 
 #define STACK_WORDS 1024
 #define LISTED_ARGUMENTS_MAX 512 /* of execl(), which are written out in its caller's source */
@@ -24,8 +24,8 @@
 
 /* The assembler label keeps the attributes in the C library's headers from applying. */
 /* NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and parameter lists */
-#define REPLACE(type, name, params)                        \
-    GATE_EXPORT type replace_##name params __asm__(#name); \
+#define REPLACE(type, name, params)                                                   \
+    __attribute__((visibility("default"))) type replace_##name params __asm__(#name); \
     type replace_##name params
 /* NOLINTEND(bugprone-macro-parentheses) */
 
@@ -40,7 +40,7 @@ struct start {
 };
 
 static _Atomic(void *) originals[STARTERS];
-static _Atomic(const char *) gate_path;
+static _Atomic(const char *) library_path;
 
 /* The dynamic linker must not be called after a fork. Another library's constructor may start a
  * program before this one has run, so the replacements call it too. */
@@ -50,23 +50,24 @@ __attribute__((constructor)) static void find_originals(void)
         [EXECVE] = "execve",     [EXECVPE] = "execvpe",     [FEXECVE] = "fexecve",
         [SPAWN] = "posix_spawn", [SPAWNP] = "posix_spawnp", [SYSTEM] = "system",
         [POPEN] = "popen"};
-    if (gate_path)
+    if (library_path)
         return;
     for (size_t i = 0; i < STARTERS; i++)
-        originals[i] = libc_dlsym()(RTLD_NEXT, names[i]);
+        originals[i] = dlsym(RTLD_NEXT, names[i]);
     Dl_info info;
-    gate_path = dladdr(names, &info) ? info.dli_fname : "";
+    library_path = dladdr(names, &info) ? info.dli_fname : "";
 }
 
-/* Fills `ret`, and returns as child_environment_size(). */
-static size_t plan_environment(char *const *given, struct child_environment *ret)
+/* Fills `ret`. Returns as child_environment_size(), or 0 if `given` is to stay as it is. */
+static size_t plan_environment(struct child_program program, char *const *given,
+                               struct child_environment *ret)
 {
+    int saved = errno;
     find_originals();
-    *ret = (struct child_environment){.given = given, .parent = environ, .gate = gate_path};
-    size_t size = child_environment_size(ret);
-    if (size && access(ret->gate, R_OK) < 0)
-        return 0;
-    return size;
+    *ret = (struct child_environment){.given = given, .library = library_path};
+    bool is_wanted = children_want_library(program, ret);
+    errno = saved;
+    return is_wanted ? child_environment_size(ret) : 0;
 }
 
 /* ---- programs ---- */
@@ -93,8 +94,8 @@ static int call_original(const struct start *s, char *const *env)
 
 /* After vfork() a mapping stays behind in the parent, so only a huge environment gets one. This is
  * not inlined, so that other calls do not need its stack. */
-__attribute__((noinline)) static int start_with_gate(const struct start *s,
-                                                     const struct child_environment *e, size_t size)
+__attribute__((noinline)) static int
+start_with_library(const struct start *s, const struct child_environment *e, size_t size)
 {
     char *stack[STACK_WORDS];
     char **env = stack;
@@ -112,8 +113,9 @@ __attribute__((noinline)) static int start_with_gate(const struct start *s,
 static int start_program(const struct start *s, char *const *env)
 {
     struct child_environment e;
-    size_t size = plan_environment(env, &e);
-    return size ? start_with_gate(s, &e, size) : call_original(s, env);
+    struct child_program program = {s->path, s->starter == EXECVPE || s->starter == SPAWNP};
+    size_t size = plan_environment(program, env, &e);
+    return size ? start_with_library(s, &e, size) : call_original(s, env);
 }
 
 static int execute(enum starter starter, const char *path, char *const *argv, char *const *env)
@@ -143,7 +145,9 @@ REPLACE(int, execvp, (const char *name, char *const *argv))
 
 REPLACE(int, fexecve, (int fd, char *const *argv, char *const *env))
 {
-    return start_program(&(struct start){.starter = FEXECVE, .fd = fd, .argv = argv}, env);
+    char path[sizeof "/proc/self/fd/-2147483648"];
+    snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
+    return start_program(&(struct start){FEXECVE, path, argv, .fd = fd}, env);
 }
 
 REPLACE(int, posix_spawn,
@@ -202,7 +206,8 @@ static char *append_quoted(char *out, const char *text)
     return stpcpy(out, "'");
 }
 
-/* Returns a command that runs `command` in a gated shell, or NULL to run it as it is. Heap.
+/* Returns a command that runs `command` in a shell that has the library, or NULL to run it as it
+ * is. Heap.
  *
  * The C library starts its shell with `environ`, which other threads may be reading. That shell
  * therefore replaces itself with a second one. */
@@ -210,19 +215,21 @@ static char *wrap_command(const char *command)
 {
     static const char before[] = "export ", between[] = "; exec /bin/sh -c ", after[] = " sh";
     struct child_environment e;
-    size_t size = plan_environment(environ, &e);
-    if (!size || !command)
-        return NULL;
-    char **env = malloc(size);
+    size_t size = plan_environment((struct child_program){.path = "/bin/sh"}, environ, &e);
+    char **env = size && command ? malloc(size) : NULL;
     if (!env)
         return NULL;
-    child_environment_build(&e, env);
-    size_t quoted_max = (strlen(env[0]) + strlen(command)) * strlen(QUOTED_QUOTE) + sizeof "''''";
-    char *wrapped = malloc(sizeof before + sizeof between + sizeof after + quoted_max);
+    char **added = child_environment_build(&e, env);
+    size_t length = strlen(command) + 1;
+    for (char **entry = added; *entry; entry++)
+        length += strlen(*entry) + 1;
+    char *wrapped =
+        malloc(sizeof before + sizeof between + sizeof after + length * strlen(QUOTED_QUOTE));
     if (wrapped) {
-        char *end = append_quoted(stpcpy(wrapped, before), env[0]);
-        end = append_quoted(stpcpy(end, between), command);
-        stpcpy(end, after);
+        char *end = stpcpy(wrapped, before);
+        for (char **entry = added; *entry; entry++)
+            end = stpcpy(append_quoted(end, *entry), " ");
+        stpcpy(append_quoted(stpcpy(end, between), command), after);
     }
     free(env);
     return wrapped;
