@@ -162,6 +162,7 @@ def main() -> None:
             return
         if step:
             of_job.require_fitting(step, script.path)
+            run.job_attempt = step.attempt
         run.choice.request(from_version, step)
         run.fork.requested, run.fork.is_seeded = forked, bool(seeded)
         run.fallback.origin = origin

@@ -108,6 +108,15 @@ def test_results_stay_protected_after_a_further_crash(nb, killed_at):
     assert len(holding(nb.folder, "other")) == 2
 
 
+def test_cell_that_runs_again_keeps_the_files_of_its_unfinished_execution(nb):
+    cell = loop("write(f'check{i}'); kill_if(i == 4)")
+    nb.run_until_killed(cell)
+    nb.run("word = 'other'")
+    assert codes(nb.run(cell)).count("later-file-kept") == 1
+    nb.run(cell)
+    assert (len(holding(nb.folder, "first")), len(holding(nb.folder, "other"))) == (5, 6)
+
+
 NEIGHBOURS = {  # a variable's value, and a further statement of the loop
     "folder": ("'ROOT/data'", "pass"),
     "file": ("Path('ROOT/train.csv')", "pass"),

@@ -4,6 +4,8 @@ Each continuation adds a *gap*, from its savepoint to the moment of continuing. 
 whether it last changed in a gap, so no search is needed. The gaps are stored in every further savepoint,
 because the run may only reach the final model of its earlier attempt after several more crashes.
 
+A new start adds a gap for the unfinished attempts before it, so that it keeps their files in the same way.
+
 Going back makes every file later that the undo does not touch, however old: the best model of the abandoned
 run may date from before the savepoint.
 
@@ -32,6 +34,8 @@ class Gap(NamedTuple):
     # The interrupted attempt, whose work the run now repeats.
     repeated_start_ns: int = 0
     repeated_end_ns: int = 0
+    # The run has started from its first line, and the period is that of unfinished attempts before it.
+    is_unfinished: bool = False
 
 
 class Gaps:
@@ -79,6 +83,9 @@ class Gaps:
     def is_repeated(self, node: Node) -> bool:
         """Returns whether an interrupted attempt wrote the file, so that the run will produce it again."""
         return any(gap.repeated_start_ns < node.mtime_ns <= gap.repeated_end_ns for gap in self._gaps)
+
+    def is_of_unfinished_run(self, node: Node) -> bool:
+        return any(gap.is_unfinished and gap.start_ns < node.mtime_ns <= gap.end_ns for gap in self._gaps)
 
     def mark_later(self, node: Node) -> None:
         self._later.add(node.inode)

@@ -1,4 +1,4 @@
-"""Keeps the later files (gaps.py) that a continued run is about to overwrite or delete.
+"""Keeps the later files (gaps.py) that a continued or restarted run is about to overwrite or delete.
 
 Each call that changes a file is checked just before it happens. If it would destroy a later file, that file is
 renamed aside (aside.py), or copied if the call needs its content. While the clean-up code of a paused cell
@@ -9,6 +9,7 @@ attempt wrote and the run now writes again: plain Python would overwrite that to
 
 A kept file is *expendable* if the program has deleted it, or has written again what an interrupted attempt
 wrote. Such files are removed, oldest first, as soon as they take more than half as much space as is free.
+The files of an unfinished run that this one replaces are never expendable: they are its only results.
 
 The caller serializes access, and does not report the calls that are made here as the cell's.
 """
@@ -205,8 +206,14 @@ class LaterFiles:
         if not self._is_protected(path, node):
             return
         is_repeated = self.gaps.is_repeated(node) and not self.is_paused
+        is_only_result = self.gaps.is_of_unfinished_run(node)
+        needed_bytes = 0  # to write the file again
+        if is_repeated:
+            needed_bytes = node.size * FREE_SHARE
+        elif is_only_result and not is_deleted and aside.link not in methods:
+            needed_bytes = node.size
         try:
-            if is_repeated and node.size > free_bytes(path) // FREE_SHARE:
+            if needed_bytes > free_bytes(path):
                 raise OSError(errno.ENOSPC, "the run needs its disk space")
             kept = aside.keep(path, methods, self._announce, self._label(path, node), leaving)
         except OSError as error:
@@ -217,7 +224,7 @@ class LaterFiles:
         remaining = node_at(path)
         if remaining is not None and not os.path.samefile(path, kept):
             self.gaps.release(remaining)
-        if is_repeated or (is_deleted and not self.is_paused):
+        if is_repeated or (is_deleted and not self.is_paused and not is_only_result):
             self._add_expendable(kept, node_at(kept))
         self._report_kept(path, kept)
 

@@ -270,6 +270,11 @@ class WrittenFiles:
         for path in self.console_logs:
             log.note_place(path, IGNORED)
 
+    def add_gap(self, gap: Gap) -> None:
+        """Keeps each file of this period that the running cell overwrites or deletes. Call it after begin()."""
+        with self._lock:
+            self._later.gaps.add(gap)
+
     def on_paused(self) -> None:
         """Keeps, until the cell ends, each file that its clean-up code deletes or overwrites."""
         with self._lock:

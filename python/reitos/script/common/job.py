@@ -11,6 +11,7 @@ The job's folder has these files for each step, and a folder for each `reitos ru
     STEP.from                        that --from has taken it back (back/of_job.py), likewise
     tasks-ID.address                 while the tasks of srun or mpirun look for each other (ranks/roll_call.py)
     attempt-ID/job, running          from run_job.c: settings, and a lock
+    attempt-ID/earlier               when the unfinished attempts were at work (earlier_attempts.py)
     attempt-ID/NAME.process          a Member for each run and launcher that this attempt has started
 
 Jobs may share the folder: each touches only the steps that it has started. If a record is lost, a step runs

@@ -3,6 +3,7 @@ module_files = files(
   'callers.py',
   'command_line.py',
   'dry_run.py',
+  'earlier_attempts.py',
   'failures.py',
   'installed_commands.py',
   'invocation.py',

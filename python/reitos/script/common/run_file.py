@@ -18,6 +18,7 @@ from typing import Any
 from reitos.resources import job_values, known_keys
 from reitos.script import Refused
 from reitos.script.common import job
+from reitos.script.common.earlier_attempts import first_start
 from reitos.script.common.source import Script
 from reitos.wording.messages import message
 
@@ -198,6 +199,8 @@ class RunFile:
 
     def begin(self, script: Script) -> None:
         self._record = self.describe_new(script)
+        if self.earlier:
+            self._record["first_started_ns"] = first_start(self.earlier)
         if self._next_reserve:
             self._record["reserve"] = self._next_reserve
         if self._kept:

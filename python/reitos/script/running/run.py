@@ -26,6 +26,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.continuing import load_failures
 from reitos.autosave.files import events
 from reitos.autosave.files.checks import evidence
+from reitos.autosave.files.gaps import Gap
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline import savepoints
 from reitos.autosave.saving.timeline.execution import key_of
@@ -39,6 +40,7 @@ from reitos.script.back.choice import SavepointChoice, describe_run
 from reitos.script.back.fork import ForkChoice
 from reitos.script.common import (
     dry_run,
+    earlier_attempts,
     failures,
     launch,
     preload,
@@ -140,9 +142,11 @@ class Run:
         self.is_setup: Callable[[], bool] = lambda: False  # whether each machine must run it for itself
         self._result: ScriptResult | None = None
         self._is_step = False
+        self.job_attempt = ""  # the folder of the attempt in which it is a step
         self._loading = contextlib.ExitStack()  # has the answer of restarts.py
         self._is_restart = False  # nobody has submitted this attempt, so it continues as saved
         self._script, self._file = script, file
+        self._attempts = earlier_attempts.EarlierAttempts(data, file.path)
         descriptor_origins.declare(file.fileno())
         self._has_reported_closing = False
         self._host = ScriptHost(script.become_main(), self._show_notice, self._die_of_sigterm,
@@ -228,6 +232,7 @@ class Run:
             return False
         from reitos.script.results.of_script import ScriptResult
         self._result = ScriptResult(self._keeper, self._script, self._file, step)
+        self._attempts.begin()  # so the next start keeps the files that are about to arrive
         try:
             if self.choice.version or not self._result.return_files():
                 return False
@@ -451,6 +456,16 @@ class Run:
                 raise Refused(self._describe_failure(failure))
         return tree
 
+    def _keep_earlier_files(self, is_continued: bool) -> None:
+        """Makes a new start keep the files of unfinished attempts. A savepoint has these periods already."""
+        earlier = self._file.earlier
+        periods = [self._attempts.begin([earlier_attempts.first_start(earlier)] if earlier else [])]
+        if self.job_attempt:
+            periods.append(earlier_attempts.of_job(self.job_attempt))
+        for period in periods:
+            if period and not is_continued:
+                self._keeper.files.add_gap(Gap(*period, status_start_ns=period.start_ns, is_unfinished=True))
+
     def prepare(self) -> types.CodeType:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
         keeper = self._keeper
@@ -485,6 +500,8 @@ class Run:
             cell.saved.subscribe(self._on_savepoint)
             cell.witness.differed.subscribe(self._on_difference)
         self.has_continued = found is not None
+        with keeper.files.unobserved():
+            self._keep_earlier_files(self.has_continued)
         self.fork.on_loaded(found)
         if self.fork.is_fork:
             self._result = None
@@ -693,6 +710,8 @@ class Run:
             self._ending.is_finished = is_finished
             label = self._finish_result() if has_succeeded else None
             keeper.end_script(is_finished)
+            if has_succeeded:
+                self._attempts.finish()
             undo_folder.remove_if_unused(self._file)
             has_versions = keeper.is_connected and (keeper.has_sent or self._file.earlier)
             if is_finished and (label or has_versions):
@@ -755,6 +774,7 @@ class Run:
         self._remove_run_file()
         self.status.end("finished")
         self._keeper.end_script(True)
+        self._attempts.finish()
         undo_folder.remove_if_unused(self._file)
         if self.has_saved():
             self._ending.release_savepoints(self._script.text, None)

@@ -19,7 +19,8 @@ import time
 
 from reitos.script import report
 from reitos.script.back import of_job
-from reitos.script.common import callers, outcomes, run_file
+from reitos.script.common import callers, earlier_attempts, outcomes, run_file
+from reitos.script.common.earlier_attempts import EarlierAttempts
 from reitos.script.common.job import DONE, VARIABLE, Attempt, Member, forget
 from reitos.script.common.notify import notify
 from reitos.script.common.step import Step
@@ -163,6 +164,17 @@ def _clean_up(attempt: Attempt, has_succeeded: bool) -> None:
         os.rmdir(attempt.folder)
 
 
+def _record_outcome(attempt: Attempt, has_succeeded: bool) -> None:
+    """Tells the next attempt which files to keep."""
+    attempts = EarlierAttempts(attempt.settings["data"], attempt.folder)
+    if not has_succeeded:
+        attempts.begin([attempt.started_ns])
+    elif glob.glob(f"{glob.escape(attempt.folder)}/*.resume"):
+        attempts.finish(remaining=earlier_attempts.of_job(attempt.path))
+    else:
+        attempts.finish()
+
+
 def _describe_failure(attempt: Attempt, code: int) -> str:
     if code == 0:
         return ""
@@ -189,6 +201,8 @@ def main() -> None:
         if notify_command and (code == 0 or not signalled):
             failure = _describe_failure(attempt, code)
             notify(notify_command, attempt.settings["data"], name, int(seconds), failure)
-        _clean_up(attempt, code == 0 and not signalled)
+        has_succeeded = code == 0 and not signalled
+        _record_outcome(attempt, has_succeeded)
+        _clean_up(attempt, has_succeeded)
     except OSError as error:
         report(message("run-folder-not-removed", folder=os.path.dirname(path), why=error))

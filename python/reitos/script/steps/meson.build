@@ -1,6 +1,7 @@
 module_files = files(
   '__init__.py',
   'job_end.py',
+  'job_start.py',
   'runs_first.py',
   'step_choice.py',
   'step_files.py',

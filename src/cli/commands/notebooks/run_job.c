@@ -42,6 +42,7 @@
 struct job {
     const struct cli *cli;
     char *attempt; /* this process's own folder, inside the job's */
+    bool may_follow_others; /* earlier attempts may be unfinished */
     bool has_warned;
     bool is_paused; /* a step has ended the command; see python/reitos/script/pausing */
     struct script_footprint *footprint;
@@ -115,6 +116,9 @@ static int begin_attempt(const struct cli *c, struct job *job, struct err *e)
 {
     char id[SYS_UUID_MAX];
     autofree char *folder = name_folder(c);
+    /* See python/reitos/script/common/earlier_attempts.py. */
+    autofree char *record = xasprintf("%s/unfinished/%u", c->conf.data, run_script_hash(folder));
+    job->may_follow_others = access(folder, F_OK) == 0 || access(record, F_OK) == 0;
     sys_uuid(id);
     job->attempt = xasprintf("%s/attempt-%s", folder, id);
     autofree char *path = xasprintf("%s/running", job->attempt);
@@ -343,6 +347,14 @@ static int find_step_to_go_back(const struct cli *c, const struct job *job, stru
     return rc < 0 ? rc : REFUSED;
 }
 
+/* Lets the command keep the files of unfinished attempts. Python reports its own failure. */
+static int follow_other_attempts(const struct cli *c, const struct job *job, struct err *e)
+{
+    int ignored;
+    const char *args[] = {job->attempt, NULL};
+    return run_module(c, "reitos.script.steps.job_start", args, &ignored, e);
+}
+
 static int run_attempt(const struct cli *c, struct job *job, struct err *e)
 {
     struct command_end end;
@@ -352,6 +364,8 @@ static int run_attempt(const struct cli *c, struct job *job, struct err *e)
     int rc = lock < 0 ? lock : describe_job(c, job, e);
     if (rc == 0 && run_choice_goes_back(c))
         rc = find_step_to_go_back(c, job, e);
+    if (rc == 0 && job->may_follow_others && !cli_given(c, "dry-run"))
+        rc = follow_other_attempts(c, job, e);
     if (rc != 0 || (rc = run_hooked(c, job, &end, e)) < 0)
         return rc;
     autofree char *pause_mark = xasprintf("%s/paused", job->attempt);

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files.checks import evidence
+from reitos.autosave.files import file_clock
+from reitos.autosave.files.gaps import Gap
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import markers, verdict, ways
@@ -292,7 +294,8 @@ class Savepoints:
         execution.cell_id = cell_id or ""
         execution.gather = self.gather
         self.running, self._is_continued = execution, continued is not None
-        self.files.begin(execution.source, execution.key if continued else self._find_repeated(execution))
+        earlier_key = execution.key if continued else self._find_repeated(execution)
+        self.files.begin(execution.source, earlier_key)
         if continued:
             self._offered_before = self.offered
             if continued.is_earlier:
@@ -307,6 +310,9 @@ class Savepoints:
             execution.continued_from = continued.version
             self._saver.status_changed.emit()
         else:
+            if earlier_key:  # nobody knows when that execution started, and the cell now repeats its work
+                now = file_clock.barrier()
+                self.files.add_gap(Gap(0, now, status_start_ns=now, repeated_end_ns=now))
             self.files.watch()
         return execution
 

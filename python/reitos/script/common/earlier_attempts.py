@@ -1,0 +1,65 @@
+"""Remembers when the unfinished attempts of a script or a command were at work.
+
+An attempt that starts from the first line keeps the files of that period before it overwrites or deletes them
+(autosave/files/later_files.py). The period starts with the first attempt since the last success.
+
+A run file tells of an unfinished run on any host, but a run that fails without a savepoint leaves none, and the
+user may remove it to start over. So the start is also in DATA/unfinished, from before the program's first line
+until its success. If that record cannot be written, only the run files count.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from reitos.script.common import job
+
+
+class Period(NamedTuple):
+    start_ns: int
+    end_ns: int
+
+
+def first_start(record: dict[str, Any]) -> int:
+    """Returns when a run file's run started, or the first of those that it has replaced."""
+    return int(record.get("first_started_ns", record.get("started_ns", 1)))
+
+
+class EarlierAttempts:
+    """name: the absolute path of a run file, or of a job's folder. run_job.c looks for the record too."""
+
+    def __init__(self, data: str, name: str) -> None:
+        self._path = f"{data}/unfinished/{job.hash_entry(os.fsencode(name))}"
+        self._record = job.read_json(self._path) or {}
+        self._now_ns = time.time_ns()
+
+    def begin(self, known_starts: Iterable[int] = ()) -> Period | None:
+        """Records that an attempt is unfinished. Returns the period of the earlier ones, if there are any."""
+        start_ns = min([self._record.get("start_ns", self._now_ns), *known_starts])
+        self._write(start_ns=start_ns)
+        if start_ns >= self._now_ns:
+            return None
+        return Period(start_ns, self._record.get("end_ns", self._now_ns))
+
+    def finish(self, remaining: Period | None = None) -> None:
+        """Records a success. remaining: the period of runs with other arguments, which are still unfinished."""
+        if remaining:
+            self._write(**remaining._asdict())
+            return
+        with contextlib.suppress(OSError):  # there is none; a record that stays costs only needless copies
+            os.unlink(self._path)
+
+    def _write(self, **fields: int) -> None:
+        with contextlib.suppress(OSError):  # a full disk must not keep the program from running
+            os.makedirs(os.path.dirname(self._path), 0o700, exist_ok=True)
+            job.write_json(self._path, fields)
+
+
+def of_job(attempt: str) -> Period | None:
+    """Returns the period that steps/job_start.py has found for the job, given the attempt's folder."""
+    fields = job.read_json(f"{attempt}/earlier")
+    return Period(**fields) if fields else None

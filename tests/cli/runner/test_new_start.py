@@ -1,0 +1,87 @@
+"""An attempt that starts from the first line keeps what unfinished attempts have written."""
+
+import contextlib
+import json
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+from cli import PYTHON
+from long_cells import CUES
+from rented_machine import RUN, RentedMachine
+
+# Each attempt writes its word to `early` at once, and to `late` after its savepoint.
+SCRIPT = f"""{CUES}
+import os, pathlib
+def setting(name):
+    return pathlib.Path(".cache", name).read_text()
+pathlib.Path("out").mkdir(exist_ok=True)
+pathlib.Path("out/early").write_text(setting("word"))
+for step in range(4):
+    save_if(step == 1 and setting("end") != "raise", setting("word"))
+    if step == 2 and setting("end") == "kill early":
+        os.kill(os.getpid(), 9)
+    if step == 3:
+        pathlib.Path("out/late").write_text(setting("word"))
+if setting("end") == "kill":
+    os.kill(os.getpid(), 9)
+assert setting("end") != "raise"
+"""
+COMMAND = "run", "--resume", "--", PYTHON, "train.py"
+KILLED = -signal.SIGKILL
+
+
+@pytest.fixture
+def machine(tmp_path):
+    with contextlib.closing(RentedMachine(tmp_path, SCRIPT, REITOS_MIRROR="none")) as made:
+        (made.work / ".cache").mkdir()
+        yield made
+
+
+def attempt(machine, word, end, *command):
+    (machine.work / ".cache/word").write_text(word)
+    (machine.work / ".cache/end").write_text(end)
+    done = machine(*command, rc={"finish": 0, "raise": 1}.get(end, KILLED))
+    machine.await_exit()
+    return done
+
+
+def kept(machine):
+    """Returns the name and the word of each kept file."""
+    paths = (machine.work / ".after-savepoint").rglob("*")
+    return sorted((path.name.partition(".")[0], path.read_text()) for path in paths if path.is_file())
+
+
+@pytest.mark.parametrize("command", [RUN, COMMAND], ids=["script", "command"])
+def test_failure_without_a_savepoint_is_kept_but_a_finished_run_is_not(machine, command):
+    attempt(machine, "first", "raise", *command)
+    assert attempt(machine, "second", "finish", *command).err.count("It is kept as") == 1
+    assert "kept" not in attempt(machine, "third", "finish", *command).err
+    assert kept(machine) == [("early", "first"), ("late", "first")]
+    assert sorted(path.name for path in (machine.work / "out").iterdir()) == ["early", "late"]
+
+
+def test_removed_run_file_and_a_further_crash(machine):
+    attempt(machine, "first", "kill", *RUN)
+    (machine.work / "train.resume").unlink()
+    attempt(machine, "second", "kill early", *RUN)
+    attempt(machine, "second", "finish", *RUN)
+    assert kept(machine) == [("early", "first"), ("late", "first")]
+    shown = json.loads(machine("runs", "show", "train.py", "--json").out)["kept"]
+    assert [Path(path).read_text() for path in shown] == ["first", "first"]
+    assert f"{shown[0]}\n" in machine("runs", "show", "train.py").out
+
+
+def test_each_attempt_has_another_data_folder(machine):
+    for word, end in ("first", "kill"), ("second", "kill early"), ("third", "finish"):
+        attempt(machine, word, end, *RUN)
+        shutil.rmtree(machine.data)
+    assert kept(machine) == [("early", "first"), ("early", "second"), ("late", "first")]
+
+
+def test_other_arguments_keep_only_the_unfinished_runs_files(machine):
+    attempt(machine, "first", "kill", *COMMAND)
+    attempt(machine, "second", "finish", *COMMAND, "--other")
+    attempt(machine, "third", "finish", *COMMAND, "--other")
+    assert kept(machine) == [("early", "first"), ("late", "first")]
