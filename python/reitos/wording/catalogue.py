@@ -593,6 +593,7 @@ TEXTS = {
     "plan-needs-consent": "Nothing has changed yet. To accept this, run {apply}. To continue without the changes, run {as_saved}.",
     "plan-outdated": "The plan has changed since it was shown.",
     "plan-refused": "These changes cannot all be applied, so nothing has changed. To continue without them, run {as_saved}.",
+    "pool-results-differ": "`Pool.imap()` no longer starts with the same {count} results: its tasks or their order have changed, or repeating them would take too long.",
     "position-differs": "its position ({where}) is not that of its variables",
     "position-unreadable": "its position could not be read ({why})",
     "present-variable-not-restored": "{name} could not be restored ({why}); to continue without it, first run `del {name}`",

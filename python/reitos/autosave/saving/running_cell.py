@@ -157,8 +157,7 @@ class RunningCell:
         # Where to save.
         self._boundaries = Boundaries(self.code, host, self._on_boundary, self._guarded,
                                       self.pause.raise_if_stopped)
-        self._step_lines: Lines = {}  # of the last step of an optimizer
-        self._stepped_at = -math.inf
+        self._stepped_at = -math.inf  # of the last step of an optimizer
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
         self._attempt_started = 0.0  # the thread's time when _guarded() started, or a save in it ended
@@ -426,7 +425,8 @@ class RunningCell:
         is_pressing = self.schedule.is_forced() or self.schedule.parking or self.schedule.is_due_before_limit()
         if is_pressing or self._may_retry_sites():
             return None
-        return self._step_lines if time.monotonic() - self._stepped_at < STEP_RECENT_S else read_lines()
+        is_training = time.monotonic() - self._stepped_at < STEP_RECENT_S
+        return self.rebuilding.step_lines if is_training else read_lines()
 
     def _abandon_search(self) -> None:
         """Stops tracing, which slows Python code down, and refuses any request to pause or step aside."""
@@ -785,7 +785,7 @@ class RunningCell:
         """
         if threading.current_thread() is not threading.main_thread():
             return
-        self._step_lines, self._stepped_at = read_lines(), time.monotonic()
+        self.rebuilding.step_lines, self._stepped_at = read_lines(), time.monotonic()
         if self.schedule.snapshot_is_due(False):
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 

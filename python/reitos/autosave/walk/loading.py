@@ -63,7 +63,7 @@ class Loader:
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
         """Surrounds the calls of value() and slot(). At its end, all pairs are written."""
-        _spared.extend(filter(_cleans_up, self._pairing.generators))
+        _spared.extend(filter(_cleans_up, self._pairing.generators.values()))
         with _deeply():
             yield
             for pair in list(self._pairing.pairs.values()):

@@ -1,12 +1,14 @@
 """Walks a saved graph and live objects from the same variables, and pairs them by path and type.
 
 The walk is breadth-first, so the shortest path to an object decides. Each saved and each live object is in at
-most one pair. A saved object without a partner was created by the loop. Nothing is changed here.
+most one pair. A saved object without a partner was created by the loop. Nothing is changed here, except
+that a fresh generator is started if only it can make the object for a gap, such as its pool of workers.
 """
 
 from __future__ import annotations
 
 import collections
+import inspect
 import types
 from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
@@ -45,8 +47,9 @@ class Pairing:
         self.pairs: dict[int, Pair] = {}  # by id() of the saved object; the live ones keep their identity
         self.kept: dict[int, Path] = {}  # by id(): saved objects in whose place a library keeps what it has
         self.gaps: list[Path] = []  # where fresh objects stand for gaps
-        self.generators: list[Any] = []  # the fresh ones that saved ones replace
+        self.generators: dict[int, Any] = {}  # by id() of a saved one: the fresh one that it replaces
         self.memories = Memories(self.saved.owners)
+        self._roots: list[tuple[Any, Any, str, bool]] = []  # the arguments of add()
         self._taken = set(self.saved.named)  # id() of the live objects that cannot have another partner
         self._seen: dict[int, object] = {}  # by id(): the saved objects whose parts were queued
         self._queue: collections.deque[tuple[Any, Any, Path]] = collections.deque()
@@ -55,6 +58,7 @@ class Pairing:
 
     def add(self, saved: Any, live: Any, name: str, is_optional: bool = False) -> None:
         """Adds a variable. `live` may be ABSENT. An optional one may keep its fresh value because of a gap."""
+        self._roots.append((saved, live, name, is_optional))
         self._hold(saved, live, Path(None, name, is_optional))
 
     def _hold(self, saved: Any, live: Any, path: Path) -> None:
@@ -90,7 +94,7 @@ class Pairing:
             if isinstance(saved, Gap) and type(live) is not types.GeneratorType:  # a running one loses nothing
                 self.gaps.append(path)
         elif type(live) is types.GeneratorType:
-            self.generators.append(live)
+            self.generators[id(saved)] = live
         for step, part, partner in pair.parts():
             inner = Path(path, step, pair.is_in_library)
             if isinstance(step, Key) and partner is step:
@@ -144,6 +148,14 @@ class Pairing:
                     reached.append(id(holder))
         return found
 
+    def _pair_again(self) -> None:
+        """Starts the walk over, because the program's code has run, and may have made objects anywhere."""
+        roots = self._roots
+        vars(self).update(vars(Pairing(self.saved)))
+        for root in roots:
+            self.add(*root)
+        self.complete()
+
     def settle_gaps(self, needed: Collection[str] | None = None) -> None:
         """Decides on the gaps that have no fresh object. Raises Mismatch if the program needs one of them.
 
@@ -156,6 +168,12 @@ class Pairing:
         if not lacking:
             return
         holders = self._find_holders(lacking)
+        for key, generator in self.generators.items():  # an outer one comes first, and starts its inner ones
+            if key in holders and inspect.getgeneratorstate(generator) == inspect.GEN_CREATED:
+                next(generator, None)
+                self._pair_again()
+                self.settle_gaps(needed)
+                return
         for saved, path in self._slots:
             gap = holders.get(id(saved))
             if gap is not None and not path.is_in_library:

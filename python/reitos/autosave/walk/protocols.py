@@ -13,6 +13,7 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import copyreg
 import functools
 import marshal
@@ -25,6 +26,7 @@ from typing import Any
 from reitos.autosave.walk import arrays, open_logs, pairs
 from reitos.autosave.walk.graph import ATOMS, Call, Gap, Instance, Make, Node, is_made, name_of
 from reitos.autosave.walk.pairs import Attributes, Builder, Entries, Items, Pair, Part, Replaced
+from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, is_ndarray, lookup, solid_base
 from reitos.state.frames import frame_reader
 from reitos.state.objects import attributes, gaps, generators, guarded_reducer, reducers, shared_memory
@@ -318,6 +320,8 @@ def _made_parts(saved: Make, live: Any) -> Iterator[Part]:
     elif tag == "suspended" and kind is types.GeneratorType and live.gi_frame is not None:
         variables = frame_reader.read_variables(live.gi_frame)
         yield from pairs.attribute_parts({**saved.state[0], **dict(saved.args[4:])}, variables)
+        with contextlib.suppress(Unsaveable):  # it is running
+            yield from pairs.item_parts(saved.state[1], generators.read(live)["stack"])
 
 
 class Synchronizer(Attributes):
@@ -358,7 +362,7 @@ def _match_in_place(saved: Any, live: Any, memories: arrays.Memories) -> Pair | 
     if is_ndarray(saved):
         return arrays.match_array(saved, live, memories)
     if kind is Gap:
-        is_alike = saved.kind in ("", ".".join(map(str, class_name(type(live)))))
+        is_alike = saved.kind in ("", gaps.name_class(live))
         return pairs.Unsaved(saved, live) if is_alike else None
     if issubclass(kind, Node) and gaps.is_plumbing(live):
         return _match_plumbing(saved, live)

@@ -22,7 +22,7 @@ from reitos.state.common.reflection import is_a
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
 from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
-from reitos.state.objects import by_attributes, findings, parts, round_trip, service_threads
+from reitos.state.objects import by_attributes, findings, gaps, parts, placeholders, round_trip, service_threads
 from reitos.state.objects.findings import Gap, Kind
 from reitos.state.objects.reachable import Reachable
 
@@ -163,11 +163,15 @@ def executor(save: Handlers, v: Any) -> How:
     return AS_REDUCE, (NEW, (type(v),), attributes)
 
 
-def _report_shared(save: Handlers, v: object) -> None:
+def _report_shared(save: Handlers, v: object) -> How | None:
+    """Reports an object that a thread uses. Returns the gap that stands for it, if it is a producer's queue.
+
+    That queue is useless without its thread. A fresh producer would also not notice that it has other items.
+    """
     if not findings.are_wanted() or (is_a(v, threading.Event) and vars(v)["_flag"]):
-        return
+        return None
     if (thread := save.threads.using(v)) is None:
-        return
+        return None
     why = f"{type(v).__name__} that the thread {thread} serves"
     gap = Gap((v,), why, is_certain=save.threads.runs_users_code(thread), kind=Kind.RENEWABLE)
     if is_a(v, threading.Event):  # most only tell their thread to stop
@@ -175,16 +179,19 @@ def _report_shared(save: Handlers, v: object) -> None:
     elif not is_a(v, threading.Semaphore):
         gap.kind = save.threads.find_kind(thread)
     findings.report_gap(str(save.variable), gap)
+    if gap.kind is Kind.FEEDER and placeholders.keeps_gaps:
+        return AS_REDUCE, (gaps.gap, (str(save.variable), why, gaps.name_class(v)))
+    return None
 
 
 def simple_queue(save: Handlers, v: Any) -> How:
-    _report_shared(save, v)
-    return make("simple_queue", (), parts.waiting(v))
+    return _report_shared(save, v) or make("simple_queue", (), parts.waiting(v))
 
 
 def shared(save: Handlers, layout: by_attributes.Layout, v: Any) -> How:
     """For one of SHARED. A queue keeps its waiting items, and gives up those that a thread has taken."""
-    _report_shared(save, v)
+    if how := _report_shared(save, v):
+        return how
     if not is_a(v, queue.Queue) or not v.unfinished_tasks or save.threads.using(v) is None:
         return AS_FIELDS, *layout.fields(v)
     attributes = {**vars(v), "join": functools.partial(join_restored, v)}

@@ -18,7 +18,7 @@ from typing import Any
 from reitos.state.common.reflection import MRO, class_name, is_a, lookup
 from reitos.state.common.saved_as import AS_REDUCE, How, Memory
 from reitos.state.common.restored import RUNNING_CELL, variable_of
-from reitos.state.objects import attributes, compressed_logs, substitutes
+from reitos.state.objects import attributes, compressed_logs, pool_results, substitutes
 from reitos.state.objects.findings import Kind
 
 # The objects of these modules belong to one process: descriptors, locks, threads and what coordinates them.
@@ -33,7 +33,7 @@ OTHER_PLUMBING = {("weakref", "finalize")}
 PAYLOAD = {"_obj", "queue", "unfinished_tasks", "_flag"}
 # The methods with which an object exports and imports its state.
 PROTOCOLS = ("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate")
-MEMORY, PROXY = "<memory>", "<proxy>"  # in place of such a method; these are stored
+MEMORY, PROXY, POSITION = "<memory>", "<proxy>", "<position>"  # in place of such a method; these are stored
 SHARED_BLOCK = "multiprocessing.shared_memory", "SharedMemory"
 MEMORY_BYTES_MAX = 256 << 20
 MANAGED_DATA = {"dict", "list", "Value", "Array", "Namespace"}  # the kinds of a manager's objects
@@ -98,6 +98,8 @@ def _export_state(value: Any) -> Exported | None:
         if value._token.typeid in ("Queue", "JoinableQueue") and value.qsize():
             raise _NotExported
         return (PROXY, value._getvalue()) if value._token.typeid in MANAGED_DATA else None
+    if class_name(type(value)) == pool_results.ORDERED:
+        return POSITION, pool_results.read_position(value)
     if class_name(type(value)) == SHARED_BLOCK:  # the encoder reads it in place, so its size has no limit
         address = ctypes.addressof(ctypes.c_char.from_buffer(value.buf))
         return MEMORY, (Memory(address, value.buf.nbytes, value, True), None)
@@ -118,6 +120,8 @@ def import_state(value: Any, method: str, state: Any) -> None:
             memoryview(memory).cast("B")[:] = content
         if position is not None:
             value.seek(position)
+    elif method == POSITION:
+        pool_results.advance(value, *state)
     elif method != PROXY:
         getattr(value, method)(state)
     elif type(state) is dict:
@@ -151,6 +155,11 @@ def _find_kind(value: Any) -> Kind:
     return Kind.RESULTS if is_array and value.flags.writeable else Kind.UNKNOWN
 
 
+def name_class(value: object) -> str:
+    """Returns the name by which a gap is paired with a fresh object."""
+    return ".".join(map(str, class_name(type(value))))
+
+
 def describe(value: object, path: str, why: str) -> tuple[How, Kind]:
     """Returns how the encoder writes the gap, and its kind."""
     held = attributes.snapshot(value)
@@ -161,8 +170,9 @@ def describe(value: object, path: str, why: str) -> tuple[How, Kind]:
         kind = _find_kind(value) if exported is None else Kind.RENEWABLE
     except Exception:  # noqa: BLE001 - it has state that cannot be had, which the run then reports
         exported, kind = None, Kind.FEEDER if _is_proxy(value) else Kind.RESULTS
-    name = ".".join(map(str, class_name(type(value))))
-    reduced = gap, (path, str.__str__(why), name), (held, exported), None, None, ignore_contents
+    if kind is Kind.FEEDER:  # its attributes would not fit the items that the fresh one has on their way
+        held = {}
+    reduced = gap, (path, str.__str__(why), name_class(value)), (held, exported), None, None, ignore_contents
     return (AS_REDUCE, reduced), kind
 
 

@@ -42,6 +42,7 @@ state_files = files(
   'pillow_images.py',
   'placeholders.py',
   'polars_objects.py',
+  'pool_results.py',
   'progress_bars.py',
   'reachable.py',
   'reducers.py',

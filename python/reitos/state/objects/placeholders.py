@@ -54,7 +54,7 @@ Lost = dict[str, dict[str, str]]  # {variable: {path: why}}
 Hidden = dict[int, tuple[object, str, str]]  # by id(): (what was replaced, its variable, why)
 
 _hidden: Hidden | None = None
-_keeps_gaps = False
+keeps_gaps = False
 
 
 class Vital(str):
@@ -75,12 +75,12 @@ def collecting() -> Iterator[Hidden]:
 @contextlib.contextmanager
 def keeping_gaps() -> Iterator[None]:
     """Makes saves record each unsaveable object as a gap, and go on behind it."""
-    global _keeps_gaps
-    outer, _keeps_gaps = _keeps_gaps, True
+    global keeps_gaps
+    outer, keeps_gaps = keeps_gaps, True
     try:
         yield
     finally:
-        _keeps_gaps = outer
+        keeps_gaps = outer
 
 
 def _is_barrier(v: object) -> bool:
@@ -176,7 +176,7 @@ class Planner:
         return trail[-1] if cut is None else cut
 
     def _may_replace(self, v: object, error: BaseException, why: str, name: str) -> bool:
-        if not (name.isidentifier() or _keeps_gaps) or is_a(error, (SaveTooLarge, RecursionError)):
+        if not (name.isidentifier() or keeps_gaps) or is_a(error, (SaveTooLarge, RecursionError)):
             return False
         is_tensor = any(class_name(t)[0] in ("torch", "torch.storage") and class_name(t)[1].endswith(
             ("Tensor", "Storage")) for t in MRO(type(v)))
@@ -190,7 +190,7 @@ class Planner:
         v = trail[-1]
         is_ours = any(str(class_name(type(owner))[0]).startswith(SAVING_PACKAGES) for owner in owners)
         has_room = lost is not None and type(name) is str and not name.startswith(COMPLETE_OR_MISSING)
-        becomes_gap = _keeps_gaps and has_room and not is_ours and self._may_replace(v, error, why, name)
+        becomes_gap = keeps_gaps and has_room and not is_ours and self._may_replace(v, error, why, name)
         if not becomes_gap and self._omit_optional(trail):  # a gap keeps the rest of the optional part
             return None
         if is_ours:
@@ -203,7 +203,7 @@ class Planner:
             return AS_REDUCE, (substitutes.Lost, (path, why))
         if lost is None or not has_room:
             return None
-        if _keeps_gaps:
+        if keeps_gaps:
             return self._leave_gap(owners, trail, name, path, why, lost) if becomes_gap else None
         if is_a(v, type) and self.must_repeat:  # a class would ask for its unsaveable metaclass without end
             return None

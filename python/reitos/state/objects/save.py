@@ -91,6 +91,7 @@ REFUSED_NAMED = {
     ("_asyncio", "Future"): "future", ("multiprocessing.connection", "_ConnectionBase"): "pipe",
     ("multiprocessing.queues", "Queue"): "queue of processes",
     ("multiprocessing.queues", "SimpleQueue"): "queue of processes",
+    ("multiprocessing.pool", "IMapIterator"): "iterator of a pool",
     ("mmap", "mmap"): "memory map",
     ("selectors", "BaseSelector"): "selector",
     ("_ctypes", "Structure"): "ctypes object",

@@ -33,7 +33,7 @@ from reitos.autosave.frames.call_stack import Level
 from reitos.scratch.session import children_of
 from reitos.state.common import descriptor_origins, native_files
 from reitos.state.common.ignored_paths import is_incidental
-from reitos.state.common.reflection import class_name, lookup
+from reitos.state.common.reflection import lookup
 from reitos.state.objects import attributes, findings
 from reitos.state.objects.findings import Gap, Kind
 from reitos.wording.messages import message
@@ -58,10 +58,6 @@ def list_commands(levels: list[Level]) -> set[str]:
             case ast.Expr(ast.Call(ast.Attribute(attr=name), [_, *_])) if not PASSING.match(name):
                 names.add(name)
     return names
-
-
-def is_pools_iterator(kind: type) -> bool:
-    return lookup(kind, "__next__") is not None and class_name(kind)[0] == "multiprocessing.pool"
 
 
 def classify(gap: Gap, mentioned: set[str], commands: set[str]) -> Kind:

@@ -27,7 +27,8 @@ from reitos.autosave.saving.workers import workers
 from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name
-from reitos.state.objects.findings import Gap, Kind
+from reitos.state.objects import pool_results
+from reitos.state.objects.findings import Kind
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -73,6 +74,7 @@ class Rebuilding:
         self._not_reentered = ""  # why the frames cannot be re-entered
         self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
         workers.observe_loaders()
+        pool_results.observe()
         if self.is_possible:
             workers.observe()
 
@@ -174,7 +176,11 @@ class Rebuilding:
         elif not self._required:  # no object is lacking any more, so the next savepoint is an ordinary one
             self.keeps_gaps = False
         if gaps and self._worker_obstacle:
-            obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
+            # A training can do with fresh workers. If one has died, the last savepoint is the better one.
+            if code_of(self._worker_obstacle) != "worker-ended" and self.trains(needs.levels):
+                gaps = gaps._replace(feeders=(*gaps.feeders, *workers.list_targets()))
+            else:
+                obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
         if obstacle is None:
             self._execution.gaps = gaps
             # After a savepoint that can be restored, only loops that can be re-entered count again.
@@ -205,10 +211,8 @@ class Rebuilding:
                 names.append(f"{label} ({name})")
             if kind is Kind.RESULTS:
                 losses.append(f"{label} ({name})")
-            elif kind is Kind.FEEDER or self._lacks_workers(gap):
+            elif kind is Kind.FEEDER:
                 feeders.append(label)
-        # The encoder takes the iterator of a pool, but the threads and processes behind it start again.
-        feeders += [reached.labels[id(each)] for each in reached.instances(kinds.is_pools_iterator)]
         if feeders and not self.trains(needs.levels):
             return None
         losses += kinds.list_fed_programs()
@@ -216,10 +220,6 @@ class Rebuilding:
             losses += kinds.list_native_outputs(self._execution.began)
         return Gaps(why, _abridge(names), tuple(sorted(classes)), losses=_abridge(losses),
                     feeders=_abridge(feeders))
-
-    def _lacks_workers(self, gap: Gap) -> bool:
-        """Returns whether the gap leads to worker processes whose state the savepoint lacks."""
-        return False
 
     def after_save(self, levels: list[Level]) -> None:
         """Lets a notebook ask the daemon whether to save again, which it cannot do during the save."""

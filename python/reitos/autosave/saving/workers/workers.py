@@ -2,9 +2,11 @@
 
 capture() holds every active worker in its wait for a message (worker_link.py), checks that no message is on its
 way (worker_pipes.py), and has each worker encode its own state (worker_state.py). All workers share one
-deadline. If one stays busy, has been killed or cannot encode its state, the boundary gets no savepoint, and the
-workers go on unharmed. load() takes the same steps with the workers of the new set-up, which it pairs with the
-saved ones by their target and their order of starting. If it fails, some workers may have been written to.
+deadline. If one stays busy, has been killed or cannot encode its state, the workers go on unharmed. A training
+then continues with fresh ones, and any other loop gets no savepoint (saving/gaps/service.py).
+
+load() takes the same steps with the workers of the new set-up, which it pairs with the saved ones by their
+target and their order of starting. If it fails, some workers may have been written to.
 
 A process that has exchanged no message and has touched no shared memory, such as a monitor, is not asked.
 For the main thread.
@@ -56,6 +58,11 @@ def observe_loaders() -> None:
 def _describe(worker: Worker) -> str:
     peers = [other for other in worker_registry.workers if other.target == worker.target]
     return message("worker-name", number=peers.index(worker) + 1, target=worker.target)
+
+
+def list_targets() -> list[str]:
+    """Returns a name for the user of each function that workers run."""
+    return sorted({f"{worker.target}()" for worker in worker_registry.workers})
 
 
 def _list_by_target() -> dict[str, list[Worker]]:
