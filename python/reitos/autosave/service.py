@@ -168,7 +168,7 @@ class Autosaver:
         queue.outcome.subscribe(AutosaveRecord.on_outcome)
         resumable_calls.follow = _follow_call
         ranks.follow_groups(self._add_step_hook)
-        files = WrittenFiles(link.path, host.timer, notices, host.namespace)
+        files = WrittenFiles(link.path, host.timer, notices)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
         recorder = Recorder(self._file_recorder.activity, files.data, host.is_script)
         recorder.install()

@@ -21,8 +21,6 @@ NAMES = """
     autosave.files.inputs.changed
     autosave.files.inputs.lines
     autosave.files.inputs.pacing
-    autosave.files.skipping
-    autosave.files.unseen_results
     autosave.frames.loss
     autosave.frames.position
     autosave.frames.run_magic

@@ -97,16 +97,18 @@ static void note_loss(const struct call *call)
 static void append(struct call *call, int kind, const char *path, const struct stat *was,
                    const char *kept)
 {
-    char record[2 * AUDIT_PATH_MAX + 200];
+    char record[3 * AUDIT_PATH_MAX + 200];
+    const char *target = kind == MOVED_AWAY ? call->target : "";
     struct rlimit limit = {0};
     if (*kept) { /* the reader may have replaced the journal during a long copy */
         end(call);
         call->journal = open_journal(call->folder);
     }
-    int size = snprintf(record, sizeof record, "\n%c %d %u %ju %ju %jd %" PRId64 " %zu%c%s%c%s%c",
-                        kind, (int)getpid(), was->st_mode, (uintmax_t)was->st_dev,
-                        (uintmax_t)was->st_ino, (intmax_t)was->st_size,
-                        audit_nanoseconds(was->st_mtim), strlen(path), 0, path, 0, kept, 0);
+    int size =
+        snprintf(record, sizeof record, "\n%c %d %u %ju %ju %jd %" PRId64 " %zu%c%s%c%s%c%s%c",
+                 kind, (int)getpid(), was->st_mode, (uintmax_t)was->st_dev, (uintmax_t)was->st_ino,
+                 (intmax_t)was->st_size, audit_nanoseconds(was->st_mtim), strlen(path), 0, path, 0,
+                 kept, 0, target, 0);
     getrlimit(RLIMIT_FSIZE, &limit); /* a write beyond it would kill the program */
     rlim_t next = (rlim_t)syscall(SYS_lseek, call->journal, 0, SEEK_END) + sizeof record;
     if (next > JOURNAL_BYTES_MAX || next > limit.rlim_cur ||

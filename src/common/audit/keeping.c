@@ -140,7 +140,7 @@ static void name_kept_file(const struct endangered *file, const char *place,
                            char kept[AUDIT_PATH_MAX])
 {
     struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
+    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
     snprintf(kept, AUDIT_PATH_MAX, "%.800s/%.150s.%d-%" PRId64 KEPT_SUFFIX, place,
              strrchr(file->path, '/') + 1, (int)getpid(), audit_nanoseconds(now));
 }
@@ -156,16 +156,21 @@ static bool can_link(const struct endangered *file)
            status->st_nlink == 1 && status->st_uid == geteuid();
 }
 
+static bool needs_keeping(const struct endangered *file)
+{
+    if (file->kind != AUDIT_REMOVE && file->kind != AUDIT_REPLACE && file->kind != AUDIT_UPDATE)
+        return false;
+    if (!file->status->st_size)
+        return false;
+    return is_precious(file) || (file->header->keeps_for_undo && !is_new(file));
+}
+
 enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
 {
     char place[AUDIT_PATH_MAX];
     off_t size = file->status->st_size;
-    bool destroys =
-        file->kind == AUDIT_REMOVE || file->kind == AUDIT_REPLACE || file->kind == AUDIT_UPDATE;
     bool precious = is_precious(file);
-    if (!destroys || !size || (!precious && (!file->header->keeps_for_undo || is_new(file))))
-        return NOT_KEPT;
-    if (!can_link(file) && !claim_copy(file))
+    if (!needs_keeping(file) || (!can_link(file) && !claim_copy(file)))
         return NOT_KEPT;
     if (!precious || !find_precious_place(file, place))
         snprintf(place, sizeof place, "%s", file->folder);

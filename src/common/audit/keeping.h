@@ -18,8 +18,8 @@
 
 /* journal.py packs this layout. Times are those of files, in nanoseconds. */
 struct journal_header {
-    int64_t read_bytes; /* the reader's position */
-    int64_t period_ns;  /* when the present settings began; a file is copied once in a period */
+    int64_t read_bytes, reader_pid;
+    int64_t period_ns; /* when the present settings began; a file is copied once in a period */
     int64_t precious_from_ns, precious_until_ns; /* a file that last changed then is precious */
     int64_t copy_bytes_max, precious_copy_bytes_max;
     int32_t keeps_for_undo, has_marks;

@@ -1,4 +1,4 @@
-"""The file undo is all or nothing: renames, links, deletions, databases, and what stands in its way."""
+"""The file undo, whoever writes: renames, links, deletions, databases, and what stands in its way."""
 
 import json
 import os
@@ -72,6 +72,24 @@ REVERSIBLE = {
     "new_database": loop("if i == 3: sql('create table t (i)')",
                          "if i > 3: sql('insert into t values (?)', i)"),
     "wal_database": loop(*MARKED_DONE, before="sql('pragma journal_mode = wal'); sql('create table done (i)')"),
+    "large_overwritten": loop("seen.append(open('w/last').read(1)); large('w/last', str(i))",
+                              before="large('w/last', 'old')"),
+    "child_appends": loop("os.system(f'echo {i} >> w/rows; echo {i} > w/child{i}')"),
+    "child_marks": loop("if not os.path.exists(f'w/{i}.done'): seen.append(i); os.system(f'touch w/{i}.done')"),
+    "child_moves_and_deletes": loop("seen.append(sorted(os.listdir('w/in')))",
+                                    "os.system(f'mv w/in/{i} w/done' if i % 2 else f'rm w/in/{i}')"),
+    "child_rewrites": loop("os.system(f'echo $(cat w/in/0) {i} > w/new; cp w/new w/in/0; sed -i s/$/x/ w/in/1')"),
+    "child_renames_folder": loop("os.system(f'mv w/at{i} w/at{i + 1}; rm w/at{i + 1}/{i}')",
+                                 before="os.rename('w/in', 'w/at0')"),
+    "child_removes_tree": loop("if i < 5: seen.append(sorted(os.listdir('w/in')))",
+                               "if i == 4: os.system('rm -r w/in; ln -s done w/in')"),
+    "child_overwrites_large": loop("seen.append(open('w/last').read(1))",
+                                   "os.system(f'echo {i} > w/last; truncate -s 65M w/last')",
+                                   before="large('w/last', 'old')"),
+    "child_rotates_log": loop("print(i, file=open('w/rows', 'a'))", "if i == 4: os.system('mv w/rows w/old')",
+                              "os.system(f'echo {i} >> w/old')"),
+    "forked_worker": loop("if not os.fork(): print(i, file=open('w/rows', 'a'), flush=True); os._exit(0)",
+                          "os.wait()"),
 }
 
 
@@ -184,57 +202,30 @@ def test_deleted_file_on_another_file_system_returns(nb):
         subprocess.run(["rm", "-r", folder], check=True)
 
 
-IRREVERSIBLE = {
-    "child_writes": ("os.system(f'echo {i} > w/child{i}')", "w/child3 (written by native code or another"),
-    "child_marks": ("os.system(f'touch w/{i}.done')", "w/3.done (written by native code or another"),
-    "child_deletes": ("os.system(f'rm -f w/other/{i}')", "w/other/3 (written by native code or another"),
-    "child_moves": ("os.system(f'mv w/other/{i} w 2>/dev/null')", "w/3 (written by native code or another"),
-    "large_overwritten": ("large('w/last', str(i))", "w/last (too large to keep)"),
-}
-
-
-@pytest.mark.parametrize("name", IRREVERSIBLE)
-def test_obstacle_only_brings_files_back(nb, name):
-    statement, cause = IRREVERSIBLE[name]
-    nb.run_until_killed(loop(
-        "seen.append(os.listdir('w/done') + [Path(f'w/in/{i}').read_text()]); os.remove(f'w/in/{i}')",
-        statement, "print(i, file=log, flush=True); print(i, file=open('w/rows', 'a'))",
-        "Path(f'w/done/{i}').write_text('x')",
-        before="log = open('w/log', 'w'); shutil.copytree('w/in', 'w/other')"))
-    lines = [line for line in nb.shown(nb.run("%reitos continue")).splitlines() if "Files" in line]
-    assert len(lines) == 1 and PARTIAL in lines[0] and cause in lines[0]
-    assert ("An unrelated program" in lines[0]) == name.startswith("child")
-    assert nb.value("len(seen[3]), [each[-1] for each in seen]") == str((7, list("01234567")))
-    assert words(nb, "log") == words(nb, "rows") == list("01234534567")
-
-
-ROW, CHILD = "print(i, file=log, flush=True)", "os.system(f'touch w/{i}.done')"
-HELD_LOGS = {
-    "repeats_all": ("note(i)", "01234567"),
-    "checks_marker": ("if not os.path.exists(f'w/{i}.done'): note(i)", "01234567"),
-    "checks_in_function": ("if not is_done(i): note(i)", "01234567"),
-    "checks_in_method": ("if not progress.has(i): note(i)", "01234567"),
-    "checks_without_skipping": ("is_done(i); note(i)", "01234534567"),
-}
-
-
-@pytest.mark.parametrize("name", HELD_LOGS)
-def test_partial_undo_cuts_a_held_log_only_if_its_rows_are_written_again(nb, name):
-    statement, rows = HELD_LOGS[name]
-    nb.run(f"def note(i): {ROW}\ndef is_done(i): return os.path.exists(f'w/{{i}}.done')\n"
-           "class Progress:\n    def has(self, i): return is_done(i)\nprogress = Progress()")
-    nb.run_until_killed(loop(statement, CHILD, before="log = open('w/log', 'w')"))
+def test_file_that_cannot_return_is_named_and_the_others_return(nb):
+    nb.run("large('w/big', 'old')")
+    nb.run_until_killed(loop("open('w/big', 'r+').write(str(i)); print(i, file=open('w/rows', 'a'))",
+                             "seen.append(len(os.listdir('w/done'))); os.rename(f'w/in/{i}', f'w/done/{i}')"))
     notice = nb.shown(nb.run("%reitos continue"))
-    assert PARTIAL in notice and ("Cut to the savepoint: w/log" in notice) == (name == "repeats_all")
-    assert words(nb, "log") == list(rows)
+    assert PARTIAL in notice and "w/big (too large to keep)" in notice and "Verified" not in notice
+    assert words(nb, "rows") == list("01234567") and nb.value("seen") == str([*range(8)])
 
 
-@pytest.mark.parametrize("move", ["os.rename(f'w/in/{i}', f'w/done/{i}')",
-                                  "subprocess.check_call(['mv', f'w/in/{i}', 'w/done'])"], ids=["own", "child"])
-def test_rows_of_inputs_that_stay_moved_are_not_cut(nb, move):
-    nb.run_until_killed(loop(move, ROW, CHILD, before="import subprocess; log = open('w/log', 'w')"))
-    assert PARTIAL in nb.shown(nb.run("%reitos continue", "error"))
-    assert words(nb, "log") == list("012345")
+def test_file_stays_under_its_new_name_if_the_old_one_cannot_return(nb):
+    nb.run_until_killed(loop("if i == 4 and not os.path.exists('w/done/0'): os.rename('w/in/0', 'w/done/0')"))
+    (nb.folder / "w/in/0").write_text("mine")
+    notice = nb.shown(nb.run("%reitos continue --apply"))
+    assert "w/in/0 (changed by something else)" in notice
+    assert (words(nb, "in/0"), words(nb, "done/0")) == (["mine"], ["0"])
+
+
+def test_static_program_is_named_and_the_other_files_return(nb):
+    source = '#include <stdio.h>\nint main(void) { return !fopen("w/static", "w"); }'
+    subprocess.run(["cc", "-static", "-x", "c", "-o", nb.folder / "maker", "-"], input=source.encode(), check=True)
+    nb.run_until_killed(loop("os.system('./maker'); print(i, file=open('w/rows', 'a'))"))
+    notice = nb.shown(nb.run("%reitos continue"))
+    assert PARTIAL in notice and "maker changed after it" in notice and "Verified" not in notice
+    assert words(nb, "rows") == list("01234567")
 
 
 def test_kept_copies_in_a_renamed_folder_are_no_obstacle(nb):
@@ -247,10 +238,12 @@ def test_kept_copies_in_a_renamed_folder_are_no_obstacle(nb):
     assert (nb.value("seen"), tree(nb)) == expected
 
 
-def test_native_writer_outside_the_working_directory_is_found(nb, tmp_path):
+def test_native_writes_outside_the_working_directory_return(nb, tmp_path):
     nb.run(f"import ctypes; target = '{tmp_path}/out'")
-    nb.run_until_killed(loop("os.close(ctypes.CDLL(None).creat(f'{target}{i}'.encode(), 0o600))"))
-    assert f"{tmp_path}/out3 (written by native code" in nb.shown(nb.run("%reitos continue"))
+    nb.run_until_killed(loop("seen.append(os.path.exists(f'{target}{i}'))",
+                             "os.close(ctypes.CDLL(None).creat(f'{target}{i}'.encode(), 0o600))"))
+    assert "NOT" not in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("any(seen)") == "False"
 
 
 def test_caches_and_later_files_of_the_user_are_no_obstacle(nb):
@@ -272,16 +265,18 @@ def continue_after_write_of_another_program(nb, name):
     return nb.shown(nb.run("%reitos continue"))
 
 
-@pytest.mark.parametrize("name", ["helper.py", ".notes.txt.swp", "other.ipynb", "nohup.out"])
-def test_edited_code_and_files_of_known_tools_are_no_obstacle(nb, name):
+@pytest.mark.parametrize("name", ["helper.py", "other.log"])
+def test_files_of_other_programs_are_no_obstacle(nb, name):
     assert PARTIAL not in continue_after_write_of_another_program(nb, name)
     assert words(nb, "rows") == list("01234567")
+    assert (nb.folder / name).read_text() == "# changed"
 
 
-def test_notice_says_that_an_unexplained_file_may_be_another_programs(nb):
-    notice = continue_after_write_of_another_program(nb, "other.log")
-    assert PARTIAL in notice and "or a second run, may have changed other.log." in notice
-    assert (nb.folder / "other.log").read_text() == "# changed"
+def test_new_folder_stays_if_it_holds_another_programs_file(nb):
+    nb.run_until_killed(loop("if i > 2: os.makedirs('w/new', exist_ok=True); print(i, file=open('w/new/rows', 'a'))"))
+    (nb.folder / "w/new/notes").write_text("mine")
+    assert PARTIAL not in nb.shown(nb.run("%reitos continue"))
+    assert words(nb, "new/rows") == list("34567") and words(nb, "new/notes") == ["mine"]
 
 
 def test_rows_of_a_process_that_holds_the_same_log_stay(nb):
@@ -293,10 +288,11 @@ def test_rows_of_a_process_that_holds_the_same_log_stay(nb):
 
 
 def test_rows_of_a_process_that_reopens_the_same_log_stay(nb):
-    nb.run("from reitos.kernel import current")
+    nb.run("import subprocess; from reitos.kernel import current")
     nb.run_until_killed(loop(
         "print(i, file=log, flush=True)",
-        "if i == 4 and not os.path.exists('cue-kill'): os.system('echo other >> w/log')",
+        "if i == 4 and not os.path.exists('cue-kill'): "
+        "subprocess.run('echo other >> w/log', shell=True, env={'REITOS_WRITES': ''})",
         "current.keeper.autosave.savepoints.files._on_heartbeat()", before="log = open('w/log', 'a')"))
     assert "w/log (changed by something else)" in nb.shown(nb.run("%reitos continue"))
     assert words(nb, "log") == [*"01234", "other", *"534567"]
@@ -309,7 +305,6 @@ def test_database_that_another_process_has_written_stays(nb):
                     ".execute('insert into done values (99)')"], cwd=nb.folder / "w", check=True)
     assert "w/a.db (changed by something else)" in nb.shown(nb.run("%reitos continue"))
     assert nb.value("sorted(i for i, in sql('select * from done'))") == str([*range(8), 99])
-    assert sorted(os.listdir(nb.folder / "w/done")) == list("01234567")
 
 
 POOL = """
@@ -375,7 +370,7 @@ def test_damaged_log_removes_nothing(nb, damage, length):
         if (path.name == "changes") == (damage == "changes"):
             os.truncate(path, length)
     assert PARTIAL in nb.shown(nb.run("%reitos continue"))
-    assert nb.value("seen") == "[1, 2, 3, 6, 6, 6, 7, 8]"
+    assert nb.value("seen") == str([1, 2, 3, 6, 6, 6, 7, 8] if damage == "changes" else [*range(1, 9)])
 
 
 @pytest.mark.parametrize("mode", ["delete", "wal"])

@@ -1,4 +1,4 @@
-"""Returns the files of a continued cell to its savepoint: all of them, or none (docs/internals/file-undo.md).
+"""Returns the files of a continued cell to its savepoint (docs/internals/file-undo.md).
 
 While a cell runs, written_files.py turns audit events into records of an undo log. undo_steps.py
 compares the log with the file system, and rewind.py takes those steps. later_files.py keeps the newer files

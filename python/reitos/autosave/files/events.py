@@ -6,12 +6,10 @@ import contextlib
 import enum
 import fcntl
 import gc
-import glob
 import io
 import linecache
 import os
 import re
-import shlex
 import sys
 import types
 import urllib.parse
@@ -19,7 +17,6 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from reitos import _state
-from reitos.autosave.files import named_files
 from reitos.state.common import audit_events
 from reitos.state.common.user_code import Owner, is_users_frame, owner_of_file
 
@@ -27,8 +24,8 @@ EXITS = {"kill", "_exit", "abort", "raise_signal"}
 EXIT_CALL = re.compile(rf"\b({'|'.join(EXITS)})\(")
 LINES_TO_EXIT = 4
 
-WRITE, NAME, REMOVE, RENAME, CONNECT, PROGRAM, LIST = \
-    "write", "name", "remove", "rename", "connect", "program", "list"
+WRITE, NAME, REMOVE, RENAME, CONNECT = "write", "name", "remove", "rename", "connect"
+PROGRAM = "program"  # only in the journal; see journal.Observed
 ALL_BYTES = 1 << 62
 PROGRAM_EVENTS = {event: audit_events.EVENTS[event].command_index for event in audit_events.STARTING}
 
@@ -101,41 +98,12 @@ def text_of_command(command: Any) -> str:
     return " ".join(os.fsdecode(word) for word in words if isinstance(word, (str, bytes, os.PathLike)))
 
 
-def _program_changes(command: Any) -> list[Change]:
-    """One for the working directory, and one for each argument that may name a place outside it."""
-    words = command if isinstance(command, (list, tuple)) else [command or ""]
-    text = " ".join(os.fsdecode(word) for word in words[len(words) > 1:] if isinstance(word, (str, bytes)))
-    return [Change(PROGRAM, path) for path in (os.getcwd(), *named_files.paths_in(text))]
-
-
-def removed_by_program(event: str, args: tuple[Any, ...]) -> Iterator[str]:
-    """Yields the files that a child's command gives to `rm`, also through patterns and folders."""
-    index = PROGRAM_EVENTS[event]
-    if index is None:
-        return
-    command = args[index] if isinstance(args[index], (list, tuple)) else [args[index]]
-    words = [os.fsdecode(word) for word in command]
-    if len(words) == 1 or "-c" in words:
-        lexer = shlex.shlex(words[-1], posix=True, punctuation_chars=True)
-        lexer.whitespace_split = True
-        words = list(lexer)
-    is_operand = False
-    for word in words:
-        if word in (";", "&&", "||", "|", "&"):
-            is_operand = False
-        elif not is_operand:
-            is_operand = os.path.basename(word) == "rm"
-        else:
-            for match in glob.glob(os.path.expanduser(os.path.expandvars(word))):
-                yield from _files_below(resolved(_absolute(match), False))
-
-
-def _files_below(path: str) -> Iterator[str]:
-    if os.path.islink(path) or not os.path.isdir(path):
-        yield path
-        return
-    for folder, _, names in os.walk(path):
-        yield from (os.path.join(folder, name) for name in names)
+def program_of(command: Any) -> str:
+    """Returns the name of the program that a command starts first."""
+    words = text_of_command(command).split()
+    if words[1:2] == ["-c"] and words[0].endswith("sh"):
+        words = words[2:]
+    return os.path.basename(words[0]) if words else ""
 
 
 def changes_of(event: str, args: tuple[Any, ...]) -> list[Change]:
@@ -158,12 +126,9 @@ def changes_of(event: str, args: tuple[Any, ...]) -> list[Change]:
         return [Change(REMOVE, _absolute(*args))]
     if event == "os.rename":
         return [Change(RENAME, _absolute(args[0], args[2]), target=_absolute(args[1], args[3]))]
-    if event in ("os.listdir", "os.scandir"):  # shutil.rmtree() passes descriptors
-        return [] if isinstance(args[0], int) else [Change(LIST, _absolute(args[0] or "."))]
     if event == "sqlite3.connect":
         return [Change(CONNECT, database)] if (database := _database_path(args[0])) else []
-    index = PROGRAM_EVENTS[event]
-    return _program_changes(None if index is None else args[index])
+    return []
 
 
 def resolved(path: str, follows_link: bool) -> str:

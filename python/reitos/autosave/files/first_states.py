@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import os
 import re
-import stat
 import types
 from collections.abc import Mapping
-from typing import Any
 
 from reitos import _state
 from reitos.autosave.files import events
 from reitos.autosave.files.events import Change
+from reitos.autosave.files.journal import Observed
+from reitos.autosave.files.nodes import FILE, Node, node_at
 from reitos.autosave.files.records import Changes
 from reitos.state.common import locked_files
 from reitos.state.common.ignored_paths import is_followed
@@ -32,7 +32,6 @@ State = str | bytes | int
 ENTRIES_MAX = 20_000
 COPY_BYTES_MAX, COPIES_BYTES_MAX = 64 << 10, 1 << 20
 DOWNLOADS = re.compile(r"_?(maybe_)?download|urlretrieve")
-MKDIR = re.compile(r"\bmkdir\s([^;&|<>\n]*)")
 
 
 def is_downloading(frame: types.FrameType | None) -> bool:
@@ -73,10 +72,11 @@ class FirstStates:
         self._copied_bytes = sum(len(state) for state in self._states.values() if isinstance(state, bytes))
         self._pruned_length = len(self._states)
         self._seen: set[Change] = set()
+        self._folders_of_children: set[str] = set()  # those in which no child has written yet
 
     def before(self, change: Change, caller: types.FrameType | None) -> None:
         """Notes the paths of a change that is about to happen. Raises OSError."""
-        if change.kind in (events.PROGRAM, events.LIST) or change in self._seen:
+        if change in self._seen:
             return
         if len(self._seen) >= ENTRIES_MAX:
             self._seen.clear()
@@ -88,13 +88,34 @@ class FirstStates:
         if change.target:
             self._note(events.resolved(change.target, False), change, caller)
 
-    def before_program(self, command: Any) -> None:
-        """Notes the folders that a child process is told to make. It may create other paths unnoticed."""
-        for word in " ".join(MKDIR.findall(events.text_of_command(command))).split():
-            path = os.path.realpath(word.strip("'\""))
-            while not word.startswith("-") and not os.path.lexists(path):
-                self._note(path, Change(events.NAME, path), None)
-                path = os.path.dirname(path)
+    def after(self, observed: Observed) -> None:
+        """Notes a path from the journal. Raises OSError."""
+        change, path = observed.change, observed.change.path
+        state = self._states.get(path)
+        if isinstance(state, (str, bytes)) or len(self._states) >= ENTRIES_MAX:
+            return
+        if observed.is_childs and change.kind == events.WRITE:
+            self._note_prepared(os.path.dirname(path))
+        if origin_of(path, self._states):
+            return
+        if observed.was is not None:
+            self._states[path] = self._describe(observed.was, observed.kept, change, state)
+        elif state is None and observed.is_childs and change.kind == events.NAME and not os.path.isfile(path):
+            self._states[path] = CREATED
+            self._folders_of_children.add(path)
+        elif state is None:
+            self._states[path] = DOWNLOADED if observed.is_childs else CREATED
+
+    def _note_prepared(self, folder: str) -> None:
+        """Counts a folder that children have both made and filled as an input, like an unpacked data set.
+
+        A child sees the real files, so a repeated set-up must not be led to make those again.
+        """
+        while folder and self._folders_of_children:
+            if folder in self._folders_of_children:
+                self._folders_of_children.remove(folder)
+                self._states[folder] = DOWNLOADED
+            folder = folder.rpartition("/")[0]
 
     def has_created(self, path: str) -> bool:
         """Returns whether the run has created this resolved path, or a folder above it."""
@@ -110,26 +131,25 @@ class FirstStates:
         if isinstance(state, (str, bytes)) or len(self._states) >= ENTRIES_MAX or not is_followed(path):
             return
         origin = origin_of(path, self._states)
-        if os.path.lexists(path):
+        if node := node_at(path):
             if origin is None:
-                self._states[path] = self._describe(path, change, state)
+                self._states[path] = self._describe(node, path, change, state)
         elif state is None and change.kind != events.REMOVE:
             new = DOWNLOADED if is_downloading(caller) else CREATED
             if new != origin or change.kind == events.NAME:  # a folder's name may be a time stamp
                 self._states[path] = new
 
-    def _describe(self, path: str, change: Change, first_size: int | None) -> State:
-        """Returns the state of a file that existed at the first start."""
-        status = os.lstat(path)
-        if not stat.S_ISREG(status.st_mode) or change.kind == events.CONNECT:
+    def _describe(self, node: Node, path: str, change: Change, first_size: int | None) -> State:
+        """Returns the state of a file that existed at the first start. `path` has its contents, if any does."""
+        if node.kind != FILE or change.kind == events.CONNECT:
             return UNKNOWN
-        size = status.st_size if first_size is None else first_size
+        size = node.size if first_size is None else first_size
         if change.kind == events.NAME or change.keeps >= size > 0:
             return size
-        if size > min(COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes) or not os.access(path, os.R_OK):
-            return UNKNOWN
         if not size:
             return b""
+        if size > min(COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes) or not os.access(path, os.R_OK):
+            return UNKNOWN
         self._copied_bytes += size
         was_muted = _state.mute_effects(True)  # this read does not make the file an input
         try:

@@ -95,7 +95,7 @@ class ForkClaims:
 
     def keep_affected(self, change: Change) -> list[str]:
         """Keeps the forks' files that the change would alter, and returns notices. Raises FileNotKept."""
-        if change.kind in (events.PROGRAM, events.LIST, events.NAME) or not os.path.isdir(self.folder):
+        if change.kind == events.NAME or not os.path.isdir(self.folder):
             return []
         path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
         # After a rename, a fork that has the file open keeps writing its own. The other calls must find a file.

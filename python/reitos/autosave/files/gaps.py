@@ -64,6 +64,11 @@ class Gaps:
             self._gaps[:2] = [Gap(min(first.start_ns, second.start_ns), second.end_ns,
                                   min(first.status_start_ns, second.status_start_ns))]
 
+    def span(self) -> tuple[int, int]:
+        """Returns a period that contains all gaps, also for status times. It is empty without a gap."""
+        starts = [min(gap.start_ns, gap.status_start_ns) for gap in self._gaps]
+        return min(starts, default=0), max((gap.end_ns for gap in self._gaps), default=0)
+
     def was_modified_in_gap(self, node: Node) -> bool:
         return any(gap.start_ns < node.mtime_ns <= gap.end_ns for gap in self._gaps)
 

@@ -10,12 +10,14 @@ import os
 import shutil
 import stat
 import tempfile
+from collections.abc import Callable
 
 
-def replace_by_empty(path: str, data_folder: str, own_links: int) -> None:
+def replace_by_empty(path: str, data_folder: str, own_links: int, announce: Callable[[], None]) -> None:
     """Does nothing if more than that would differ, or if no link can keep the file. Raises OSError.
 
     own_links: how many of the file's names are in undo logs, as after an undo has brought it back.
+    announce() is called just before the file loses its name.
     """
     status, folder = os.lstat(path), os.path.dirname(path)
     if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1 + own_links or status.st_uid != os.geteuid():
@@ -29,6 +31,7 @@ def replace_by_empty(path: str, data_folder: str, own_links: int) -> None:
     try:
         os.chown(empty, -1, status.st_gid)
         shutil.copystat(path, empty)  # with its access control list
+        announce()
         os.replace(empty, path)
     except BaseException:
         if os.path.lexists(empty):

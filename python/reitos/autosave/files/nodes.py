@@ -22,15 +22,18 @@ class Node:
     target: str = ""  # of a link
 
 
-def inode_of(path: str, status: os.stat_result) -> str:
+def inode_of(path: str, device: int, number: int) -> str:
     """Names the file system by its mount point, because device numbers differ between boots and hosts."""
-    if status.st_dev not in _mount_points:
+    if device not in _mount_points:
+        folder = os.path.dirname(path)
+        while _device(folder) is None:  # it has been removed since
+            path, folder = folder, os.path.dirname(folder)
         top = path
-        while top != os.sep and _device(os.path.dirname(top)) == status.st_dev:
+        while top != os.sep and _device(os.path.dirname(top)) == device:
             top = os.path.dirname(top)
         # In an overlay, a file has another device than its folder, and `top` is the file.
-        _mount_points[status.st_dev] = top if top != path else f"device {status.st_dev}"
-    return f"{status.st_ino} {_mount_points[status.st_dev]}"
+        _mount_points[device] = top if top != path else f"device {device}"
+    return f"{number} {_mount_points[device]}"
 
 
 def _device(path: str) -> int | None:
@@ -46,12 +49,16 @@ def node_at(path: str) -> Node | None:
         status = os.lstat(path)
     except OSError:
         return None
-    mode = stat.S_IMODE(status.st_mode)
-    if stat.S_ISREG(status.st_mode):
-        return Node(FILE, mode, inode_of(path, status), status.st_size, status.st_mtime_ns)
     if stat.S_ISLNK(status.st_mode):
         return Node(LINK, target=os.readlink(path))
-    return Node(FOLDER if stat.S_ISDIR(status.st_mode) else SPECIAL, mode)
+    return node_of(path, status.st_mode, status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+def node_of(path: str, mode: int, device: int, number: int, size: int, mtime_ns: int) -> Node:
+    """Takes the status that a path has or had, unless that is a link's."""
+    if stat.S_ISREG(mode):
+        return Node(FILE, stat.S_IMODE(mode), inode_of(path, device, number), size, mtime_ns)
+    return Node(FOLDER if stat.S_ISDIR(mode) else SPECIAL, stat.S_IMODE(mode))
 
 
 def survey(paths: Iterable[str]) -> dict[str, Node | None]:

@@ -12,7 +12,7 @@ import ctypes
 import os
 import struct
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from reitos.autosave.files import events
 from reitos.state.common import descriptor_origins
@@ -59,6 +59,24 @@ def held_by_others(paths: Collection[str]) -> set[str]:
     return found
 
 
+class ChildrensFiles:
+    """Follows the files that child processes have opened for writing, for as long as they stay open."""
+
+    def __init__(self) -> None:
+        self._by_process: dict[int, set[str]] = collections.defaultdict(set)
+
+    def add(self, pid: int, path: str) -> None:
+        self._by_process[pid].add(path)
+
+    def find_open(self) -> set[str]:
+        for pid, paths in list(self._by_process.items()):
+            del self._by_process[pid]
+            with contextlib.suppress(OSError):  # it has ended
+                if still_open := _written_by(pid, paths):
+                    self._by_process[pid] = still_open
+        return set().union(*self._by_process.values())
+
+
 class CloseCounter:
     """The caller serializes access. Beyond the system's limits on inotify, files are not watched."""
 
@@ -68,6 +86,7 @@ class CloseCounter:
         self._watches: dict[tuple[int, int], int] = {}  # by device and inode
         self._paths: dict[int, str] = {}  # by watch
         self._own: collections.Counter[int] = collections.Counter()  # closes that this process has yet to make
+        self._exempt: set[str] = set()
 
     def watch(self, path: str) -> None:
         if len(self._watches) >= WATCHES_MAX or not os.path.isfile(path) or self._key(path) in self._watches:
@@ -100,23 +119,29 @@ class CloseCounter:
         if self._watches and (watch := self._watches.get(self._key(path))):
             self._own[watch] += 1
 
-    def closed_by_others(self) -> set[str]:
-        """Since the last call."""
+    def exempt(self, path: str) -> None:
+        """The run opens the file natively or in a child, at moments that are known too late for counting."""
+        if self._watches and self._key(path) in self._watches:
+            self._exempt.add(path)
+
+    def closed_by_others(self, collect: Callable[[], None]) -> set[str]:
+        """Since the last call. collect() is to call exempt() for the opens that precede the closes so far."""
         if not self._watches:
             return set()
         with contextlib.suppress(BlockingIOError):
             for _ in range(READS_MAX):
                 for watch, mask, _, _ in EVENT.iter_unpack(os.read(self._fd, 4096 * EVENT.size)):
                     self._own[watch] -= bool(mask & IN_CLOSE_WRITE)
+        collect()
         still_open = self._still_open()
         foreign = [watch for watch in self._paths if self._own[watch] < still_open[watch]]
         for watch in foreign:
             self._own[watch] = still_open[watch]
-        return {self._paths[watch] for watch in foreign} - worker_logs
+        return {self._paths[watch] for watch in foreign} - worker_logs - self._exempt
 
     def stop(self) -> None:
         if self._fd >= 0:
             descriptor_origins.close(self._fd)
         self._fd = -1
-        for table in self._watches, self._paths, self._own:
+        for table in self._watches, self._paths, self._own, self._exempt:
             table.clear()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.autosave.files import databases
@@ -27,11 +27,12 @@ class Name:
     left: Node | None = None  # as the cell left it; meaningless while it is in use
     in_use: bool = True
     is_held: bool = False  # at the savepoint, to append to it
-    is_deleted: bool = False  # at some time since, as opposed to renamed
+    is_deleted: bool = False  # only logs up to 0.6 set it
     is_database: bool = False
     left_digest: str = ""  # of a database, whose file also changes when somebody only reads it
     obstacle: str = ""  # why it cannot return to the savepoint
     seen_ns: int = 0  # when `was` was read; only the ranks of a job note it
+    is_childs: bool = False  # only child processes have changed it
 
     def is_as_left(self, now: Node | None) -> bool:
         if self.left_digest and now is not None and self.left is not None and now.inode == self.left.inode:
@@ -62,7 +63,7 @@ class Run:
 
 @dataclass
 class Place:
-    """A path that matters to the search for unseen changes, or to where copies are kept."""
+    """A path that is not undone."""
 
     path: str
     role: str
@@ -70,9 +71,8 @@ class Place:
 
 
 IGNORED = "ignored"  # a library's own file, or the guard of a deliberate crash
-ARGUMENT = "argument"  # of a child process
-CONTENTS = "contents"  # a folder, with its entries just before the first child process started
-LISTED = "listed"  # a folder whose entries the cell reads
+UNOBSERVED = "argument"  # a program whose changes are unknown; up to 0.6, a path that any program was given
+ROLES = IGNORED, UNOBSERVED, "contents", "listed"  # only logs up to 0.6 have the last two
 
 Record = Name | Original | Run | Place
 TYPES: dict[str, Any] = {kind.__name__: kind for kind in (Name, Original, Run, Place)}
@@ -85,7 +85,7 @@ class Changes:
         self.names: dict[str, Name] = {}
         self.originals: dict[str, Original] = {}  # by inode
         self.runs: dict[int, Run] = {}
-        self.places: dict[str, dict[str, Place]] = {role: {} for role in (IGNORED, ARGUMENT, CONTENTS, LISTED)}
+        self.places: dict[str, dict[str, Place]] = {role: {} for role in ROLES}
         for record in records:
             self.add(record)
 
@@ -99,27 +99,32 @@ class Changes:
         else:
             self.places[record.role][record.path] = record
 
+    def without_children(self) -> Changes:
+        """Returns the changes that the cell's own process has taken part in."""
+        own = Changes([*self.originals.values(), *self.runs.values()])
+        own.names = {path: name for path, name in self.names.items() if not name.is_childs}
+        own.places = {**self.places, UNOBSERVED: {}}
+        return own
+
     def living_original(self, node: Node | None) -> Original | None:
         """The original that a present file is, if any."""
         original = self.originals.get(node.inode) if node is not None else None
         return None if original is None or original.is_gone else original
 
     def has_run_programs(self) -> bool:
-        return bool(self.places[ARGUMENT])
+        """Returns whether a program has run whose changes are not in the log."""
+        return bool(self.places[UNOBSERVED])
 
     def was_running(self, time_ns: int) -> bool:
         return any(run.start_ns < time_ns <= (run.end_ns or time_ns) for run in self.runs.values())
 
-    def changed_while_running(self, mtime_ns: int, ctime_ns: int) -> bool:
-        """mv and tar keep the modification time. Without programs, a new status time is only a new link."""
-        return self.was_running(mtime_ns) or self.has_run_programs() and self.was_running(ctime_ns)
-
 
 def encode(record: Record) -> str:
-    fields = asdict(record)
-    if fields.get("seen_ns") == 0:  # earlier releases reject the field
-        del fields["seen_ns"]
-    return json.dumps({"type": type(record).__name__, **fields}) + "\n"
+    fields = {"type": type(record).__name__, **vars(record)}
+    for key in "seen_ns", "is_childs":
+        if not fields.get(key):  # earlier releases reject these fields
+            fields.pop(key, None)
+    return json.dumps(fields, default=vars) + "\n"
 
 
 def _checked(kind: Any, fields: dict[str, Any]) -> Any:

@@ -8,21 +8,18 @@ a final "/".
 from __future__ import annotations
 
 import contextlib
-import glob
 import itertools
 import os
-import re
 from collections.abc import Iterable
-from typing import Any
 
 from reitos.autosave.files import events
 from reitos.autosave.files.events import Change
+from reitos.autosave.files.journal import Observed
 from reitos.state.common.ignored_paths import is_followed
 from reitos.state.process.moved_folder import after_arrival
 
 NAMES_MAX = 2_000
 ENTRIES_MAX = 2 * NAMES_MAX
-REMOVING_COMMAND = re.compile(r"\b(?:rm|rmdir|unlink|mv|gzip|gunzip)\s([^;&|<>\n]*)")
 
 
 def read_saved(saved: Iterable[str]) -> set[str]:
@@ -41,11 +38,10 @@ class RemovedPaths:
         if change.kind in (events.REMOVE, events.RENAME):
             self._note(events.resolved(change.path, False))
 
-    def before_program(self, command: Any) -> None:
-        """Notes the operands of a command such as `mv`. A child process may remove other paths unnoticed."""
-        for word in " ".join(REMOVING_COMMAND.findall(events.text_of_command(command))).split():
-            for match in itertools.islice(glob.iglob(word.strip("'\"")), ENTRIES_MAX):
-                self._note(events.resolved(os.path.abspath(match), False))
+    def after(self, observed: Observed) -> None:
+        """Notes a path from the journal, which has a record for each entry of a folder."""
+        if observed.change.kind in (events.REMOVE, events.RENAME) and len(self._entries) < ENTRIES_MAX:
+            self._add(observed.change.path)
 
     def _note(self, path: str) -> None:
         """Notes a folder's entries too, because another folder may take its name."""

@@ -10,14 +10,14 @@ import contextlib
 import os
 import pathlib
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from reitos.autosave.files import aside, databases, kept_copies
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
 from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, node_at
 from reitos.autosave.files.undo_steps import CUT, UndoSteps, kept_link
-from reitos.autosave.files.records import UNSEEN_WRITER, Changes, Original
+from reitos.autosave.files.records import Changes, Original
 from reitos.state.common.ignored_paths import is_shared
 from reitos.state.common.restored import abridged
 from reitos.wording import losses, stored_reasons
@@ -72,27 +72,20 @@ class Rewind:
         for path in steps.vacate:
             aside.remove_empty_folders(path)
 
-    def notices(self, other_copies: Iterable[str] = ()) -> list[str]:
+    def notices(self) -> list[str]:
         steps = self._steps
-        copies = kept_copies.summarize([*self._kept, *other_copies], 1)
-        kept = message("later-writes-kept", paths=_list(copies)) if copies else ""
         folders = {path for path, node in (*steps.vacate.items(), *steps.fill.items()) if node.kind == FOLDER}
-        if not steps.obstacles:
-            vacated = [path for path in steps.vacate if SUFFIX not in path]
-            changed = _outermost(sorted({*vacated, *steps.fill, *steps.content, *steps.modes}), folders)
-            if not changed:
-                return []
-            return [losses.join([message("files-returned", files=_list(changed)), kept], " ")]
-        causes = abridged([f"{shown(path)} ({stored_reasons.describe_file(why)})"
-                           for path, why in steps.obstacles.items()])
-        parts = [message("files-not-returned", causes=causes)]
-        if unseen := [path for path, why in steps.obstacles.items() if why == UNSEEN_WRITER]:
-            parts.append(message("files-of-unknown-writer", files=_list(unseen)))
-        if brought := _outermost([*steps.fill], folders):
-            parts.append(message("files-brought-back", files=_list(brought)))
-        if steps.content:
-            parts.append(message("files-cut", files=_list([*steps.content])))
-        return [losses.join([*parts, kept], " ")]
+        vacated = [path for path in steps.vacate if SUFFIX not in path]
+        parts = []
+        if changed := _outermost(sorted({*vacated, *steps.fill, *steps.content, *steps.modes}), folders):
+            parts.append(message("files-returned", files=_list(changed)))
+        if self._kept:
+            parts.append(message("later-writes-kept", paths=_list(kept_copies.summarize(self._kept, 1))))
+        if steps.obstacles:
+            causes = abridged([f"{shown(path)} ({stored_reasons.describe_file(why)})"
+                               for path, why in steps.obstacles.items()])
+            parts.insert(0, message("files-not-returned", causes=causes))
+        return [losses.join(parts, " ")] if parts else []
 
     # ---- names ----
 
@@ -172,7 +165,7 @@ class Rewind:
         if source := source or kept_link(original, self._log_folder):
             os.link(source, path)
             return
-        # Under another name first, so that a partial undo never finds half a file.
+        # Under another name first, so that a later undo never finds half a file.
         unfinished = os.path.join(os.path.dirname(path), f".{os.urandom(4).hex()}{SUFFIX}")
         with open(unfinished, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
             file.write(self._saved_content(original))

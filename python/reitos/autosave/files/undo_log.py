@@ -1,8 +1,9 @@
 """Records how to return files to their state at one savepoint, and who has changed them since.
 
-A log is a folder. `changes` has the records (records.py), each written before the cell makes the change. The
-other files are copies of overwritten content, and hard links to deleted files. The modification time of
-`changes` is the *horizon*: a process that died cannot have written later than that.
+A log is a folder. `changes` has the records (records.py). One about a call of Python is written before the
+call, and the others come from the journal (journal.py). The other files are copies of overwritten content, and
+hard links to deleted files. The modification time of `changes` is the *horizon*: a process that died cannot
+have written later than that.
 
 What cannot be kept becomes an obstacle, and never fails the cell's call. Methods raise OSError only if the log
 itself cannot be read or written. Paths are resolved. The caller serializes access.
@@ -20,16 +21,16 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from reitos.autosave.files import databases, events, records, unseen_changes
+from reitos.autosave.files import databases, events, records
 from reitos.autosave.files.holdings import Holdings
+from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import FILE, FOLDER, SPECIAL, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.undo_steps import kept_link
 from reitos.autosave.files.records import (
-    ARGUMENT,
-    CONTENTS,
     OTHER_WRITER,
     TOO_LARGE,
+    UNOBSERVED,
     UNSEEN_WRITER,
     Changes,
     Name,
@@ -77,6 +78,7 @@ class UndoLog:
         self._holdings = Holdings()
         self._held: dict[str, int] = {}  # sizes, by the keys of Holdings
         self._unread_databases: list[Name] = []
+        self._unwritten: list[str] | None = None  # the lines of a batch
         self.point: Point | None = None
         self.is_spare = False
         self.went_back_ns = 0
@@ -103,9 +105,10 @@ class UndoLog:
         return log
 
     @classmethod
-    def load(cls, folder: str, crashed_ns: int | None = None, leaders: Iterable[UndoLog] = ()) -> UndoLog:
+    def load(cls, folder: str, crashed_ns: int | None = None, leaders: Iterable[UndoLog] = (),
+             unread: Iterable[Observed] = ()) -> UndoLog:
         """Ends the run that a dead process left open; see end_run(). crashed_ns: when it died, if known.
-        leaders: see follow()."""
+        leaders: see follow(). unread: what that process has left in its journal."""
         log = cls(folder)
         try:
             if not os.path.exists(log._path):
@@ -132,6 +135,8 @@ class UndoLog:
                 log._count_link(original)
         log.in_use = {path for path, name in log.changes.names.items() if name.in_use}
         log.follow(leaders)
+        if any(run.end_ns is None for run in log.changes.runs.values()):
+            log.note_observed(unread)
         is_same_crash = crashed_ns is not None and crashed_ns > horizon - HORIZON_NS
         log.end_run(min(horizon, crashed_ns) if crashed_ns and is_same_crash else horizon)
         return log
@@ -149,8 +154,14 @@ class UndoLog:
             return
         for record in changed:
             self.changes.add(record)
+        if self._unwritten is None:
+            self._append(map(records.encode, changed))
+        else:
+            self._unwritten += map(records.encode, changed)
+
+    def _append(self, lines: Iterable[str]) -> None:
         with open(self._path, "a") as file:
-            size = file.write("".join(map(records.encode, changed)))  # ASCII
+            size = file.write("".join(lines))  # ASCII
         self.record_bytes += size
         appends.calls += 1
         appends.size += size
@@ -306,24 +317,36 @@ class UndoLog:
 
     # ---- names ----
 
-    def before_naming(self, path: str) -> Name:
-        """The cell is about to give the path to something, or to link to its file."""
+    def before_naming(self, path: str, observed: Observed | None = None) -> Name:
+        """The cell is about to give the path to something, or to link to its file. With `observed`, it has."""
         name = self.changes.names.get(path)
+        is_childs = observed is not None and observed.is_childs
         if name is None and len(self.changes.names) >= self._names_max:
             name = Name(OVERFLOW, None, in_use=False, obstacle=f"the run changed over {self._names_max}")
             self._write(*[name] * (OVERFLOW not in self.changes.names))
             return name
         if name is None:
-            name = self._first_sight(path)
+            name = self._first_sight(path, observed.was if observed else node_at(path))
             name.seen_ns = time.time_ns() if self.notes_times else 0
-        elif name.in_use:
+            name.is_childs = is_childs
+        elif name.in_use and (is_childs or not name.is_childs):
             return name
-        elif not name.is_as_left(survey([path])[path]):
+        elif not name.in_use and self._has_other_writer(name, observed):
             name.obstacle = name.obstacle or OTHER_WRITER
         name.in_use, name.left_digest = True, ""
+        name.is_childs &= is_childs
         self.in_use.add(path)
         self._write(name)
         return name
+
+    @staticmethod
+    def _has_other_writer(name: Name, observed: Observed | None) -> bool:
+        """Returns whether the path has changed since the cell left it."""
+        if observed is None:
+            return not name.is_as_left(survey([name.path])[name.path])
+        if name.is_database or observed.was is None or name.left is None:
+            return False
+        return observed.was.mtime_ns > name.left.mtime_ns  # `left` may have been read after the call
 
     def note_created(self, path: str) -> None:
         """The cell has just created the file, whose name was not known before."""
@@ -331,10 +354,8 @@ class UndoLog:
             self.in_use.add(path)
             self._write(Name(path, None))
 
-    def _first_sight(self, path: str) -> Name:
-        now = node_at(path)
-        existed = self._existed(path) if now is not None else False
-        if now is None or existed is False:
+    def _first_sight(self, path: str, now: Node | None) -> Name:
+        if now is None or self._is_in_new_folder(path):
             return Name(path, None)
         name = Name(path, now, obstacle="not a regular file" * (now.kind == SPECIAL))
         if now.kind != FILE or self.changes.living_original(now):
@@ -342,29 +363,27 @@ class UndoLog:
         is_kept_copy = SUFFIX in path  # an earlier undo wrote it, and the cell moves or deletes its folder
         if now.inode in self.changes.originals:  # a new file has the number of a deleted one
             return Name(path, None, obstacle=UNSEEN_WRITER * (not is_kept_copy))
-        if not is_kept_copy and self.changes.changed_while_running(now.mtime_ns, os.lstat(path).st_ctime_ns):
-            name.obstacle = UNSEEN_WRITER
-            if not existed:
-                return Name(path, None, obstacle=UNSEEN_WRITER)
+        if not is_kept_copy and self.changes.was_running(now.mtime_ns):
+            return Name(path, None, obstacle=UNSEEN_WRITER)
         self._write(Original(now))
         return name
 
-    def _existed(self, path: str) -> bool | None:
-        """Whether a path that the log does not name existed at the savepoint; None if that is not known."""
-        folder, entry = os.path.split(path)
-        if contents := self.changes.places[CONTENTS].get(folder):
-            if entry not in contents.entries and self.changes.was_running(os.lstat(path).st_ctime_ns):
-                return False
+    def _is_in_new_folder(self, path: str) -> bool:
         while path != os.sep:
             path = os.path.dirname(path)
             if path in self.changes.names and not is_folder(self.changes.names[path].was):
-                return False
-        return True if contents else None
+                return True
+        return False
 
     def _update(self, name: Name, **fields: object) -> None:
         if name.path != OVERFLOW and any(getattr(name, key) != value for key, value in fields.items()):
             vars(name).update(fields)
             self._write(name)
+
+    def note_unkept(self, path: str) -> None:
+        """Native code has written the file, and nothing has announced that."""
+        if databases.main_file(path) not in self.changes.names and len(self.changes.names) < self._names_max:
+            self._write(Name(path, None, obstacle=UNSEEN_WRITER))
 
     def note_other_writer(self, path: str) -> None:
         if name := self.changes.names.get(path):
@@ -375,11 +394,70 @@ class UndoLog:
         if path not in places and len(places) < PLACES_MAX:
             self._write(Place(path, role, list(entries)))
 
-    def before_program(self, path: str) -> None:
-        """A child process may change `path`. Only a list of the entries shows later what it has deleted."""
-        if path not in self.changes.places[ARGUMENT] and len(self.changes.places[ARGUMENT]) < PLACES_MAX:
-            found = unseen_changes.contents(path, self.changes.places[CONTENTS].keys())
-            self._write(*(Place(folder, CONTENTS, entries) for folder, entries in found), Place(path, ARGUMENT))
+    # ---- calls that have happened ----
+
+    def note_observed(self, calls: Iterable[Observed]) -> None:
+        """Records calls of native code and other processes, in their order, with one write."""
+        lines: list[str] = []
+        self._unwritten = lines
+        try:
+            for observed in calls:
+                self._note_call(observed)
+        finally:
+            self._unwritten = None
+        if lines:
+            self._append(lines)
+
+    def _note_call(self, observed: Observed) -> None:
+        kind, path, keeps, _ = observed.change
+        main_file = databases.main_file(path)
+        if kind == events.PROGRAM:
+            self.note_place(path, UNOBSERVED)
+            return
+        if main_file in self.changes.places[records.IGNORED]:
+            return
+        database = self.changes.names.get(main_file)
+        if database is not None and database.is_database and (kind == events.WRITE or path != main_file):
+            self.before_naming(main_file, observed)  # before_connect() has copied it, with its journals
+            return
+        self.before_naming(path, observed)
+        original = self.changes.living_original(observed.was)
+        if original is None:
+            return
+        if kind == events.REMOVE:
+            self._keep_removed(original, observed)
+        elif kind == events.WRITE and not keeps:
+            self._copy_kept(original, observed.kept)
+        elif not original.digest and (keeps or observed.was != original.node):
+            self._note_appended(original, observed)
+
+    def _note_appended(self, original: Original, observed: Observed) -> None:
+        """Takes the digest that lets an undo cut the file, unless the file has moved on."""
+        for path in filter(None, (observed.kept, observed.change.target, observed.change.path)):
+            if self.changes.living_original(node_at(path)) is original:
+                with self._keeping(original):
+                    original.digest = file_prefix.digest(path, original.node.size)
+                return
+
+    def _copy_kept(self, original: Original, kept: str) -> None:
+        if original.copy or original.obstacle or not original.node.size:
+            return
+        if kept and os.path.exists(kept):
+            original.digest = ""  # _note_appended() may have come too late
+            self._copy(original, kept)
+        else:
+            original.obstacle = TOO_LARGE
+            self._write(original)
+
+    def _keep_removed(self, original: Original, observed: Observed) -> None:
+        if observed.kept and self.changes.living_original(node_at(observed.kept)) is original:
+            if not original.digest and observed.was != original.node:
+                self._note_appended(original, observed)
+            self._link(original, observed.kept)
+        if not original.link:
+            self._copy_kept(original, observed.kept)
+            original.is_gone = node_at(observed.change.path) != observed.was  # otherwise the call has failed
+        self._write(original)
 
     # ---- content ----
 
@@ -479,7 +557,7 @@ class UndoLog:
     # ---- deleting and renaming ----
 
     def before_remove(self, path: str) -> None:
-        self._update(self.before_naming(path), is_deleted=True)
+        self.before_naming(path)
         self._keep_file(path)
 
     def _keep_file(self, path: str) -> None:
@@ -488,14 +566,17 @@ class UndoLog:
         original = self.changes.living_original(now)
         if now is None or original is None or original.link:
             return
-        if now.size <= self._bytes_left():
-            with contextlib.suppress(OSError):  # another file system, or one without links: try a copy
-                original.link = self._new_file(lambda link: os.link(path, link))
-                self._count_link(original)
+        self._link(original, path)
         if not original.link:
             self._copy(original, path)
             original.is_gone = os.lstat(path).st_nlink == 1
         self._write(original)
+
+    def _link(self, original: Original, path: str) -> None:
+        if not original.link and os.lstat(path).st_size <= self._bytes_left():
+            with contextlib.suppress(OSError):  # another file system, or one without links: try a copy
+                original.link = self._new_file(lambda link: os.link(path, link))
+                self._count_link(original)
 
     def before_keeping(self, path: str, kept: str) -> None:
         """Follows a file of the savepoint to the name under which later_files.py keeps it."""

@@ -1,22 +1,27 @@
 """Decides how to return files to a savepoint. Nothing here changes a file.
 
 An undo compares what each recorded path named at the savepoint with what it names now, so it does not depend
-on the order of the cell's changes, or on how far an earlier undo came. If anything stands in the way, the undo
-is *partial*: it only brings deleted files back, and cuts the logs that the cell holds open if the cell will
-write their rows again. A mixture of old and new files would be a state that never existed, in which the cell
-may skip work or remove its only result.
+on the order of the cell's changes, or on how far an earlier undo came. A path with an *obstacle* stays as
+it is, and so does what depends on it: a file that was renamed from it, or a folder around it. All others
+return. A new folder also stays if it holds a file that the run has not written.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from reitos.autosave.files import databases
-from reitos.autosave.files.kept_copies import SUFFIX
-from reitos.autosave.files.nodes import FILE, SPECIAL, Node, free_bytes, is_folder, node_at, survey
-from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, TOO_LARGE, Changes, Name, Original
+from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
+from reitos.autosave.files.records import (
+    IGNORED,
+    OTHER_WRITER,
+    TOO_LARGE,
+    UNSEEN_WRITER,
+    Changes,
+    Name,
+    Original,
+)
 from reitos.state.common import file_prefix, locked_files
 from reitos.state.common.ignored_paths import is_incidental
 
@@ -29,7 +34,7 @@ class _Obstacle(Exception):
 
 @dataclass
 class UndoSteps:
-    obstacles: dict[str, str] = field(default_factory=dict)  # path -> why; the undo is partial if there is one
+    obstacles: dict[str, str] = field(default_factory=dict)  # path -> why it does not return
     vacate: dict[str, Node] = field(default_factory=dict)  # what is at a path where it does not belong
     fill: dict[str, Node] = field(default_factory=dict)  # what belongs at a path and is not there
     content: dict[str, tuple[Original, str]] = field(default_factory=dict)  # CUT or REWRITE, once in place
@@ -60,20 +65,31 @@ def _have_same_content(path: str, copy: str) -> bool:
 
 
 class StepFinder:
-    """obstacles: those that are known already. log_folder: where the copies and links are.
-    may_skip_work(): see skipping.py."""
+    """obstacles: those that are known already. log_folder: where the copies and links are."""
 
-    def __init__(self, changes: Changes, log_folder: str, obstacles: dict[str, str],
-                 may_skip_work: Callable[[], bool]) -> None:
-        self._may_skip_work = may_skip_work
+    def __init__(self, changes: Changes, log_folder: str, obstacles: dict[str, str]) -> None:
         self._changes, self._folder, self._obstacles = changes, log_folder, dict(obstacles)
         self._now = survey(changes.names)
         self._homes = homes_of(changes, self._now)
         self._remedies: dict[str, str] = {}  # by inode
+        self._stranded: dict[str, str] = {}  # inode -> why that file cannot return to its name
 
     def run(self) -> UndoSteps:
+        """An obstacle can cause further ones, so it plans again until it finds no new one."""
         names = [name for name in self._changes.names.values() if not self._is_only_others(name)]
-        steps = UndoSteps(self._obstacles, homes=self._homes)
+        while True:
+            steps = self._plan([name for name in names if name.path not in self._obstacles])
+            if len(steps.obstacles) == len(self._obstacles):
+                return steps
+            self._obstacles = steps.obstacles
+
+    def _plan(self, names: list[Name]) -> UndoSteps:
+        steps = UndoSteps(dict(self._obstacles), homes=self._homes)
+        self._remedies.clear()
+        for path, why in self._obstacles.items():
+            name = self._changes.names.get(path)
+            if name is not None and name.was is not None and name.was.kind == FILE:
+                self._stranded[name.was.inode] = why
         for name in names:
             try:
                 self._add(name, steps)
@@ -81,7 +97,7 @@ class StepFinder:
                 steps.obstacles[name.path] = getattr(error, "strerror", None) or str(error)
         self._check_folders(steps)
         self._check_space(steps)
-        return self._partial(names) if steps.obstacles else steps
+        return steps
 
     def _is_only_others(self, name: Name) -> bool:
         """Whether the cell left the file as it was, and somebody else has changed it since."""
@@ -102,8 +118,12 @@ class StepFinder:
 
     def _add(self, name: Name, steps: UndoSteps) -> None:
         path, was, now = name.path, name.was, self._now[name.path]
+        if was is None and now is None and name.obstacle in ("", OTHER_WRITER, UNSEEN_WRITER):
+            return
         if name.obstacle:
             raise _Obstacle(name.obstacle)
+        if now is not None and now.inode in self._stranded and self._changes.living_original(now):
+            raise _Obstacle(self._stranded[now.inode])
         if not name.in_use and not name.is_as_left(now):
             raise _Obstacle(OTHER_WRITER)
         is_in_place = self._is_in_place(name)
@@ -166,15 +186,25 @@ class StepFinder:
         return REWRITE
 
     def _check_folders(self, steps: UndoSteps) -> None:
+        for folder in sorted((path for path, node in steps.vacate.items() if is_folder(node)), reverse=True):
+            if all(self._leaves(os.path.join(folder, entry), steps) for entry in os.listdir(folder)):
+                continue
+            del steps.vacate[folder]
+            if folder in steps.fill:
+                steps.obstacles[folder] = OTHER_WRITER
         for path in steps.vacate.keys() | steps.fill.keys():
             folder = os.path.dirname(path)
-            if folder not in steps.fill and folder not in steps.modes and not os.access(folder, os.W_OK):
+            if folder in steps.fill or folder in steps.modes:
+                continue
+            if not is_folder(node_at(folder)) or not os.access(folder, os.W_OK):
                 steps.obstacles.setdefault(path, "its folder is missing or read-only")
-        for folder in [path for path, node in steps.vacate.items() if is_folder(node)]:
-            for path in (os.path.join(folder, entry) for entry in os.listdir(folder)):
-                is_known = databases.main_file(path) in self._now or path in self._changes.places[IGNORED]
-                if not is_known and not is_incidental(path):
-                    steps.obstacles.setdefault(path, OTHER_WRITER)
+
+    def _leaves(self, path: str, steps: UndoSteps) -> bool:
+        """Returns whether an entry of a new folder is set aside, on its own or with the folder."""
+        if path in self._now:
+            return path in steps.vacate
+        is_ignored = path in self._changes.places[IGNORED] or is_incidental(path)
+        return is_ignored or databases.main_file(path) in steps.vacate
 
     def _check_space(self, steps: UndoSteps) -> None:
         """For the copies of what the undo cuts or rewrites."""
@@ -184,53 +214,3 @@ class StepFinder:
             needed += max(0, (now.size if now else 0) - original.node.size * (remedy == CUT))
             if needed > free_bytes(path):
                 steps.obstacles[path] = TOO_LARGE
-
-    def _partial(self, names: list[Name]) -> UndoSteps:
-        steps = UndoSteps(self._obstacles, homes=self._homes)
-        for name in sorted(names, key=lambda name: name.path):
-            try:
-                if name.is_held and self._is_in_place(name) and name.path not in self._obstacles:
-                    self._add_cut(name, steps)
-                elif name.was is not None and self._now[name.path] is None:
-                    self._add_return(name, name.was, steps)
-            except (_Obstacle, OSError) as error:
-                steps.obstacles.setdefault(name.path, str(error))
-        if steps.content and not self._will_repeat_rows(names, steps):
-            steps.content.clear()
-        return steps
-
-    def _will_repeat_rows(self, names: list[Name], steps: UndoSteps) -> bool:
-        """A repeated row is acceptable, and a lost one is not. Work whose input has gone cannot be repeated."""
-        expected = {name.path for name in names if name.was is not None}
-        expected |= self._obstacles.keys() - self._now.keys()
-        if any(path not in steps.fill and not os.path.lexists(path) for path in expected):
-            return False
-        has_looked = self._changes.places[LISTED] or any(name.is_database for name in names)
-        return not has_looked and not self._may_skip_work()
-
-    def _add_cut(self, name: Name, steps: UndoSteps) -> None:
-        assert name.was is not None
-        original = self._changes.originals[name.was.inode]
-        if not original.copy and self._remedy(original, name.path) == CUT:
-            steps.content[name.path] = original, CUT
-
-    def _add_return(self, name: Name, was: Node, steps: UndoSteps) -> None:
-        """Only of what the cell has deleted. A file that it has renamed stays where it is."""
-        if was.kind == SPECIAL:  # only its owner can make a socket or a pipe again
-            return
-        is_homeless = was.kind == FILE and was.inode not in self._homes
-        if name.left is not None and not name.in_use or not (name.is_deleted or is_homeless):
-            return
-        if is_homeless and not kept_link(self._changes.originals[was.inode], self._folder):
-            self._check_copy(self._changes.originals[was.inode])
-        missing, folder = {name.path: was}, os.path.dirname(name.path)
-        while not is_folder(survey([folder])[folder]):
-            parent = self._changes.names.get(folder)
-            if parent is None or parent.was is None or not is_folder(parent.was) or self._now[folder]:
-                return
-            missing[folder], folder = parent.was, os.path.dirname(folder)
-        steps.fill.update(missing)
-        for home in self._homes.get(was.inode, ()):
-            if SUFFIX in home and SUFFIX not in name.path:  # later_files.py has renamed it aside
-                steps.vacate[home] = was
-        steps.modes.update((path, node.mode) for path, node in missing.items() if node.mode)

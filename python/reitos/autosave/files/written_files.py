@@ -5,9 +5,11 @@ savepoint survives a rerun that overwrites its files. The logs of a run's last s
 ones, and all of a finished cell, are spare (spare_logs.py). The daemon removes what is left with the notebook's
 last savepoint.
 
-An audit event precedes each change, and the logs record what it would destroy. A heartbeat notes how the cell
-left the files that it has closed, so that a later change is known to be somebody else's. A log that cannot be
-written is removed, which never fails the cell: `%reitos continue` then says that there is none.
+An audit event precedes each change by Python, and the logs record what it would destroy. The changes of native
+code and child processes arrive afterwards, through the journal (journal.py), which is read before each such
+event to keep the order. A heartbeat reads it too, and notes how the cell left the files that it has closed, so
+that a later change is known to be somebody else's. A log that cannot be written is removed, which never fails
+the cell: `%reitos continue` then says that there is none.
 
 The same events let later_files.py keep what a continued or paused cell would destroy, with or without a log.
 """
@@ -19,13 +21,12 @@ import functools
 import glob
 import hashlib
 import os
-import pathlib
 import shutil
 import sys
 import threading
 import time
 import types
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -37,31 +38,33 @@ from reitos.autosave.files import (
     first_states,
     large_files,
     library_rows,
-    named_files,
     other_writers,
     removed_paths,
     reopening,
     spare_logs,
-    unseen_changes,
     without_log,
 )
 from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
+from reitos.autosave.files.journal import Keeping, Observed, opened_natively
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import node_at
-from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
+from reitos.autosave.files.observer import Observer
+from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
 from reitos.autosave.files.rewind import Rewind
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.undo_steps import StepFinder, UndoSteps
-from reitos.state.common import continue_options, native_writes
+from reitos.autosave.files.written_paths import WrittenPaths
+from reitos.state.common import continue_options, deviations, native_writes
 from reitos.state.common.event import Event
 from reitos.state.common.host import Timer
-from reitos.state.common.ignored_paths import is_cached_data, is_followed
+from reitos.state.common.ignored_paths import is_cached_data, is_followed, is_tools_own
 from reitos.state.common.notices import Notices
+from reitos.state.common.restored import abridged
 from reitos.state.common.timeline import Point
 from reitos.state.frames import NotResumable
 from reitos.state.objects import compressed_logs
@@ -70,12 +73,12 @@ from reitos.state.process.moved_folder import after_arrival
 from reitos.wording.messages import message
 
 HEARTBEAT_S = 0.5
-RECENT_MAX = 1000  # paths that are remembered without a log
 LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
 INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
-PATH_MAX = 4096
 EXPIRY_CHECK_S = 3600
+FOR_EVER_NS = 1 << 62
+READING_PROGRAMS = "ldconfig", "ld-", "ld.so"  # static, but only asked for libraries, as by ctypes and ldd
 
 
 class Ranks(Protocol):
@@ -93,17 +96,15 @@ class WrittenFiles:
     """One per kernel. Audit events come from any thread, the heartbeat runs on ipykernel's output thread, and
     all else on the main thread."""
 
-    def __init__(self, state_socket: str, timer: Timer, notices: Notices,
-                 namespace: dict[str, Any]) -> None:
+    def __init__(self, state_socket: str, timer: Timer, notices: Notices) -> None:
         self.data = os.path.realpath(os.path.dirname(os.path.dirname(state_socket)))
         self._root = os.path.join(self.data, "undo")
-        self._timer, self._log_error, self._namespace = timer, notices.log_error, namespace
+        self._timer, self._log_error = timer, notices.log_error
         self.lineage, self._has_one_lineage = "", False
         self.ranks: Ranks | None = None
         self.guard: Callable[[Change, Callable[[str], bool]], None] | None = None  # see checks/fork_guard.py
-        self.is_relatives: Callable[[str], bool] = lambda path: False  # in a fork; see ForkGuard
+        self.observed: Event[[Observed]] = Event()  # each record of the journal, while its kept file exists
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
-        self.changed_inputs: set[str] = set()  # resolved paths that someone has replaced since the savepoint
         self.console_logs: set[str] = set()  # where a script's standard output and error go
         self.rewinding: Event[[]] = Event()  # every rank has loaded a savepoint, and no file has changed yet
         self.binding: Event[[list[Reopened]]] = Event()  # the files are back; open descriptors must now follow
@@ -116,10 +117,14 @@ class WrittenFiles:
         self.unlike_mirror: set[str] | None = None  # if it is another disk's: its files that differ here
         self._pid, self._lock = os.getpid(), threading.RLock()
         self._is_inside = False  # the thread that holds the lock writes files of its own
-        self._source = self._folder = ""  # of the running cell, and of its logs
+        self._folder = ""  # of the running cell's logs
         self._logs: list[UndoLog] = []
         self._inexact: list[UndoLog] = []  # those of them that belong to inexact savepoints
-        self._recent: dict[str, str] = {}  # path -> `_folder` of the cell that wrote it
+        self._paths = WrittenPaths()
+        self.observer = Observer(self.data, notices.log_error, self._note_unobserved)
+        if not self.observer.is_loaded:
+            opened_natively.subscribe(self._on_unobserved_write)
+        self._children = other_writers.ChildrensFiles()
         self._first = first_states.FirstStates()
         self._removed = removed_paths.RemovedPaths()
         self._just_changed: set[str] = set()  # an event precedes the call, so they may not be open yet
@@ -130,7 +135,6 @@ class WrittenFiles:
         self._expiry_due = 0.0  # monotonic
         self._notices = notices
         self._later = LaterFiles(notices, self._before_keeping)
-        self._cleaned: set[str] = set()  # paths that a child process of a paused cell may delete at any time
         self._space = UndoSpace(glob.escape(self._root) + "/*/*")
         self._is_watching = False
 
@@ -210,13 +214,13 @@ class WrittenFiles:
             self._logs.remove(log)
             log.remove()
 
-    def _load(self, pattern: str, crashed_ns: int | None = None) -> list[UndoLog]:
+    def _load(self, pattern: str, crashed_ns: int | None, unread: Sequence[Observed] = ()) -> list[UndoLog]:
         logs: list[UndoLog] = []
         folders = glob.glob(pattern)
         for folder in sorted(folders, key=lambda name: os.path.exists(os.path.join(name, SPARE_MARK))):
             leaders = [log for log in logs if os.path.dirname(log.folder) == os.path.dirname(folder)]
             try:
-                logs.append(UndoLog.load(folder, crashed_ns, leaders))
+                logs.append(UndoLog.load(folder, crashed_ns, leaders, unread))
             except OSError:
                 self._log_error(f"cannot read the undo log {folder}")
         digest = functools.cache(databases.digest)
@@ -230,18 +234,36 @@ class WrittenFiles:
     def on_crash(self, crashed_ns: int | None) -> None:
         """Call it before the notebook's variables are loaded, which may open their databases."""
         with self._exclusive():
+            self._attach(crashed_ns)
             self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns)
+
+    def _attach(self, crashed_ns: int | None) -> None:
+        """Opens the history's journal. What the last process has left there belongs in the logs of its cell."""
+        def recover(calls: list[Observed]) -> None:
+            if unread := list(filter(self._is_undone, calls)):
+                self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
+
+        name = self.lineage if self.lineage not in ("", "unnamed") else f"process-{self._pid}"
+        folder = os.path.join(self.data, "writes", name)
+        if self._has_one_lineage:  # another host may continue the run
+            folder = os.path.join(self._root, ".writes", "run")
+        if self.observer.journal is None or self.observer.journal.folder != folder:
+            self.observer.attach(folder)
+            self.observer.collect(recover)
+            self.observer.configure(Keeping(), is_new_period=True)
 
     # ---- a running cell ----
 
     def begin(self, source: str, continued: str = "") -> None:
         """continued: the key of an execution that it continues or repeats, and whose code may differ."""
-        self._source = source
         self._folder = self._cell_folder(source)
         if continued:
             for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
                 self._folder = os.path.dirname(log)
         with self._exclusive():
+            self._attach(self.crashed_by_ns)
+            self._collect()  # between cells, so these changes are no cell's
+            self._paths.begin(self._folder)
             self._first = first_states.FirstStates()
             self._removed = removed_paths.RemovedPaths()
             self._space.begin(self._folder)
@@ -251,12 +273,14 @@ class WrittenFiles:
 
     def watch(self) -> None:
         """The cell's code is about to run."""
-        if self._logs:
-            with self._exclusive():
+        with self._exclusive():
+            self._collect()
+            if self._logs:
                 self._begin_run()
                 for path in events.open_databases():
                     self._record(Change(events.CONNECT, path))
-        self._is_watching = True
+            self._is_watching = True
+            self._configure()
         _state.watch_writes(self._on_event)
         native_writes.watcher = self._native_write
 
@@ -272,27 +296,37 @@ class WrittenFiles:
 
     def add_gap(self, gap: Gap) -> None:
         """Keeps each file of this period that the running cell overwrites or deletes. Call it after begin()."""
-        with self._lock:
+        with self._exclusive():
             self._later.gaps.add(gap)
+            self._configure()
 
     def on_paused(self) -> None:
         """Keeps, until the cell ends, each file that its clean-up code deletes or overwrites."""
-        with self._lock:
+        with self._exclusive():
+            self._collect()
             self._later.is_paused = True
+            self._configure()
             self._recorded.clear()
 
     def unobserved(self) -> contextlib.AbstractContextManager[None]:
         """What this thread writes in the context is not the cell's output."""
         return self._exclusive()
 
-    def recent_paths(self) -> list[str]:
-        """What cells have opened for writing, also through a library's native code."""
-        with self._lock:
-            return list(self._recent)
+    def written_paths(self) -> list[str]:
+        """Returns each path that the running or last cell has created, changed, renamed or removed."""
+        with self._exclusive():
+            self._collect()
+            return self._paths.of_run()
 
-    def _opened_paths(self) -> set[str]:
-        """Returns the resolved paths that this cell has last opened for writing, also in earlier runs."""
-        return {os.path.realpath(path) for path, folder in self._recent.items() if folder == self._folder}
+    def is_list_complete(self) -> bool:
+        """Returns False if that cell may also have changed other paths. Call it after written_paths()."""
+        return self._paths.is_complete
+
+    def recent_paths(self) -> list[str]:
+        """Returns the last files to which any cell has written."""
+        with self._exclusive():
+            self._collect()
+            return self._paths.recent()
 
     def ignore(self, path: str) -> None:
         """Native code is about to write this file, and no continued cell reads it."""
@@ -305,8 +339,10 @@ class WrittenFiles:
         _state.watch_writes(None)
         native_writes.watcher = None
         with self._exclusive():
+            self._collect()
             self._is_watching = False
-            self._end_keeping()
+            self._later = LaterFiles(self._notices, self._before_keeping)
+            self._configure()
             has_logs = bool(self._logs)
             self._for_each_log(UndoLog.follow, self._logs)
             if finished:
@@ -317,7 +353,7 @@ class WrittenFiles:
             if self._logs:  # a buffer that is written later would count as another writer's
                 in_use = {path for log in self._logs for path in log.in_use}
                 events.flush(in_use & events.open_for_writing())
-                self._note_other_writers(self._closes.closed_by_others())
+                self._find_other_writers()
                 self._for_each_log(UndoLog.end_run, file_clock.barrier())
                 self._for_each_log(UndoLog.note_databases, functools.cache(databases.digest))
                 self._check_space(publishes=True)
@@ -326,14 +362,6 @@ class WrittenFiles:
             self._logs = []
             self._recorded.clear()
             self._closes.stop()
-
-    def _end_keeping(self) -> None:
-        try:
-            self._later.end()
-        except OSError:
-            self._log_error("cannot remove the links to a paused cell's files")
-        self._later = LaterFiles(self._notices, self._before_keeping)
-        self._cleaned.clear()
 
     def _expire_logs(self, has_finished: bool) -> None:
         self._expiry_due = time.monotonic() + EXPIRY_CHECK_S
@@ -351,15 +379,14 @@ class WrittenFiles:
         if os.getpid() != self._pid:
             self._guard_child(event, args)
             return
-        may_write = event in ("open", "os.rename") or event in events.PROGRAM_EVENTS
-        is_logged = may_write or self._logs or self._later.is_active
-        if not is_logged and event in ("os.listdir", "os.scandir"):
+        if event in ("os.listdir", "os.scandir"):
             return
         with self._lock:
             if self._is_inside:
                 return
             self._is_inside = True
             try:
+                self._collect()
                 caller = sys._getframe().f_back
                 for change in events.changes_of(event, args):
                     if self.guard:
@@ -368,16 +395,13 @@ class WrittenFiles:
                     if not events.is_private_to_library(event, args, caller):
                         self._first.before(change, caller)
                         self._removed.before(change)
-                    if is_logged:
-                        self._on_change(change, event, args, caller, effect)
-                if (index := events.PROGRAM_EVENTS.get(event)) is not None:
-                    self._first.before_program(args[index])
-                    self._removed.before_program(args[index])
-                if may_write:
+                    self._on_change(change, event, args, caller, effect)
+                index = events.PROGRAM_EVENTS.get(event)
+                if index is not None and not self.observer.is_loaded:
+                    self._note_unobserved(events.program_of(args[index]))
+                if event in ("open", "os.rename") or event in events.PROGRAM_EVENTS:
                     self._check_space()
                     self._set_heartbeat()
-                if self._later.is_paused and event in events.PROGRAM_EVENTS:
-                    self._before_cleaning_program(event, args)
             except (OSError, ValueError, TypeError):  # a bad path, which the call itself reports
                 self._log_error(f"cannot follow {event}")
             finally:
@@ -446,9 +470,7 @@ class WrittenFiles:
             if can_replace:
                 with self._exclusive():
                     self._keep_later(Change(events.WRITE, paths[0]), Effect.TRUNCATES)
-            if can_replace and any(log.cannot_copy(paths[0]) for log in self._logs):
-                own_links = sum(log.has_link_to(paths[0]) for log in self._logs)
-                large_files.replace_by_empty(paths[0], self._root, own_links)
+                    self._replace_if_large(paths[0])
         except (OSError, ValueError):  # the call reports a bad path, and the log a file that it cannot keep
             self._log_error(f"cannot keep {path!r}")
         self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), Effect.MAY_TRUNCATE)
@@ -459,9 +481,8 @@ class WrittenFiles:
     def _on_change(self, change: Change, event: str, args: tuple[Any, ...],
                    caller: types.FrameType | None, effect: Effect | None) -> None:
         opens = event == "open"
-        if opens:
-            self._note_recent(change.path)
-        elif change.kind == events.RENAME:
+        self._paths.add(change.path, is_content=opens)
+        if change.kind == events.RENAME:
             self._note_renamed(change.path, change.target)
         if not self._logs and not self._later.is_active:
             return
@@ -469,8 +490,6 @@ class WrittenFiles:
             if change.keeps:  # a new file cannot be watched before its second use
                 self._closes.watch(change.path)
             self._closes.expect_close(change.path)
-            return
-        if change.kind == events.LIST and caller and caller.f_code.co_filename.startswith("<frozen importlib"):
             return
         follows_link = change.kind not in (events.NAME, events.REMOVE, events.RENAME)
         path = events.resolved(change.path, follows_link)
@@ -483,10 +502,11 @@ class WrittenFiles:
             return
         target = change.target and events.resolved(change.target, False)
         resolved = change._replace(path=path, target=target)
-        if self._later.is_active:
-            effect = effect or events.effect_of(event, args, caller)
-            if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
-                self._keep_later(resolved, effect)
+        effect = effect or events.effect_of(event, args, caller)
+        if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
+            self._keep_later(resolved, effect)
+            if effect is Effect.TRUNCATES and self._is_followed(path):
+                self._replace_if_large(path)
         if not self._logs:
             return
         self._record(resolved, opens)
@@ -495,51 +515,31 @@ class WrittenFiles:
         if opens and not is_ambiguous:
             self._recorded.add(change)
 
-    def _note_recent(self, path: str) -> None:
-        self._recent.pop(path, None)
-        self._recent[path] = self._folder
-        if len(self._recent) > RECENT_MAX:
-            del self._recent[next(iter(self._recent))]
-
     def _note_renamed(self, source: str, target: str) -> None:
         """Follows outputs to their final names, because checkpoints are often written under temporary ones."""
-        if not os.path.isdir(source):
-            self._note_recent(target)
-            return
-        prefix = os.path.join(os.path.normpath(source), "")
-        for path in list(map(os.path.normpath, self._recent)):
-            if path.startswith(prefix):
-                self._note_recent(os.path.join(target, path.removeprefix(prefix)))
+        is_folder = os.path.isdir(source)
+        self._paths.add(target, is_content=not is_folder)
+        if is_folder:
+            self._paths.add_moved(source, target)
+
+    def _replace_if_large(self, path: str) -> None:
+        """Lets the logs keep a file by a link, if it is about to be truncated and they cannot copy it."""
+        if any(log.cannot_copy(path) for log in self._logs):
+            own_links = sum(log.has_link_to(path) for log in self._logs)
+            large_files.replace_by_empty(path, self._root, own_links,
+                                         lambda: self._record(Change(events.REMOVE, path)))
 
     def _is_users(self, path: str) -> bool:
         return self._is_followed(path) and path not in self.ignored and not path.startswith(self.data + os.sep)
 
     def _keep_later(self, change: Change, effect: Effect = Effect.OTHER) -> None:
         """Keeps what the change would destroy, if the cell was continued or paused. Raises FileNotKept."""
-        if not self._later.is_active or change.kind in (events.PROGRAM, events.LIST):
-            return
-        if self._is_users(change.target or change.path):
+        if self._later.is_active and self._is_users(change.target or change.path):
             self._later.before_change(change, effect)
 
     def _before_keeping(self, path: str, kept: str) -> None:
         self._just_changed.update((path, kept))
-        if path in self._cleaned:
-            self._cleaned.add(kept)
         self._for_each_log(UndoLog.before_keeping, path, kept)
-
-    def _before_cleaning_program(self, event: str, args: tuple[Any, ...]) -> None:
-        """Keeps the files that the cell wrote last, and those that the command gives to `rm`."""
-        paths = self._opened_paths()
-        paths.update(events.removed_by_program(event, args))
-        paths = {path for path in paths - self._cleaned if self._is_users(path) and os.path.isfile(path)}
-        folders = {str(folder) for path in paths for folder in pathlib.Path(path).parents}
-        folders -= {os.getcwd(), *map(str, pathlib.Path.cwd().parents)}
-        self._cleaned |= paths | folders
-        for folder in sorted(folders):
-            self._record(Change(events.NAME, folder))
-        self._later.before_cleaning_program(paths)
-        for path in paths:
-            self._record(Change(events.REMOVE, path))
 
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
@@ -547,15 +547,9 @@ class WrittenFiles:
     def _record(self, change: Change, opens: bool = False) -> None:
         """The paths are resolved."""
         kind, path, keeps, target = change
-        if kind == events.PROGRAM:
-            self._for_each_log(UndoLog.before_program, path)
-            return
         if kind == events.RENAME and not self._is_followed(path):  # as when a download leaves a cache
             kind, path = events.REMOVE, target
         if not self._is_followed(path) or opens and os.path.exists(path) and not os.path.isfile(path):
-            return
-        if kind == events.LIST:
-            self._for_each_log(UndoLog.note_place, path, LISTED)
             return
         self._just_changed.update((path, target or path))
         if kind not in (events.WRITE, events.CONNECT):
@@ -577,6 +571,77 @@ class WrittenFiles:
         if log.before_connect(path):
             self._closes.expect_close(path)
 
+    # ---- native code and child processes ----
+
+    def _configure(self, is_savepoint: bool = False) -> None:
+        """Tells the library which files the logs and later_files.py would keep."""
+        keeping = Keeping()
+        if self._is_watching:
+            precious = (0, FOR_EVER_NS) if self._later.is_paused else self._later.gaps.span()
+            keeping = Keeping(is_savepoint or bool(self._logs) or self._later.is_active, *precious)
+            self._set_heartbeat()
+        self.observer.configure(keeping, is_savepoint)
+
+    def _collect(self) -> None:
+        if os.getpid() == self._pid:
+            self.observer.collect(self._on_observed)
+
+    def _is_undone(self, observed: Observed) -> bool:
+        kind, path, _, _ = observed.change
+        if kind == events.PROGRAM:
+            return not os.path.basename(path).startswith(READING_PROGRAMS)
+        return not observed.is_refused and self._is_users(path) and not is_tools_own(path)
+
+    def _on_observed(self, calls: list[Observed]) -> None:
+        undone = []
+        for observed in calls:
+            self.observed.emit(observed)
+            kind, path, _, _ = observed.change
+            if not self._is_watching or observed.is_refused:
+                continue
+            if kind != events.PROGRAM:
+                self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
+            if self._is_undone(observed):
+                undone.append(observed)
+                self._note_observed(observed)
+        if undone:
+            self._recorded.clear()  # a path may now name another file
+            self._for_each_log(UndoLog.note_observed, undone)
+
+    def _note_observed(self, observed: Observed) -> None:
+        kind, path, _, _ = observed.change
+        if kind == events.PROGRAM:
+            self._paths.note_unknown()
+            return
+        if databases.main_file(path) == path:  # SQLite's journals come and go
+            self._first.after(observed)
+            self._removed.after(observed)
+        if self._logs:
+            self._just_changed.add(path)
+        if kind == events.WRITE:
+            self._closes.exempt(path)
+        if kind == events.WRITE and observed.is_childs and self._logs:
+            self._children.add(observed.pid, path)
+
+    def _note_unobserved(self, program: str = "") -> None:
+        """Records that the changes of this program are unknown, or else those of some native code."""
+        if not program.startswith(READING_PROGRAMS):
+            self._paths.note_unknown()
+            self._for_each_log(UndoLog.note_place, program or str(message("some-native-code")), UNOBSERVED)
+
+    def _on_unobserved_write(self, path: str) -> None:
+        """Takes a file that native code has opened in a process without the library, too late to keep it."""
+        with self._exclusive():
+            self._paths.add(path, is_content=True)
+            path = os.path.realpath(path)
+            if self._is_watching and self._is_users(path) and not is_tools_own(path):
+                self._for_each_log(UndoLog.note_unkept, path)
+
+    # ---- other writers ----
+
+    def _find_other_writers(self) -> None:
+        self._note_other_writers(self._closes.closed_by_others(self._collect) - self._children.find_open())
+
     def _note_other_writers(self, paths: set[str]) -> None:
         for path in paths:
             self._for_each_log(UndoLog.note_other_writer, os.path.realpath(path))
@@ -585,7 +650,7 @@ class WrittenFiles:
         with self._lock:
             if self._heartbeat_is_set:
                 return
-            if self._logs or (self._is_watching and self._space.others_bytes):
+            if self._logs or (self._is_watching and (self._space.others_bytes or self._later.is_active)):
                 self._heartbeat_is_set = True
                 self._timer.call_soon(self._timer.call_later, HEARTBEAT_S, self._on_heartbeat)
 
@@ -597,10 +662,12 @@ class WrittenFiles:
             with self._exclusive():
                 self._heartbeat_is_set = False
                 self._set_heartbeat()
-                self._note_other_writers(self._closes.closed_by_others())
+                self._collect()
+                self._find_other_writers()
+                of_children = self._children.find_open()
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
-                    self._for_each_log(self._close_except, busy | self._cleaned | other_writers.worker_logs)
+                    self._for_each_log(self._close_except, busy | of_children | other_writers.worker_logs)
                 self._remove_surplus()
                 if self._is_watching:
                     self._check_space(publishes=True)
@@ -617,9 +684,10 @@ class WrittenFiles:
     # ---- savepoints ----
 
     def capture(self, execution: str) -> Written:
-        with self._lock:
-            paths = {os.path.realpath(path) for path, folder in self._recent.items()
-                     if folder == self._folder and is_followed(path) and os.path.isfile(path)}
+        with self._exclusive():
+            self._collect()
+            paths = {os.path.realpath(path) for path in self._paths.recent(of_this_cell=True)
+                     if not is_tools_own(path) and os.path.isfile(path)}
             first = self._first.capture()
             removed = self._removed.capture()
         now = time.time_ns()
@@ -637,6 +705,8 @@ class WrittenFiles:
             return
         folder = os.path.join(self._folder, written.log)
         with self._exclusive():
+            self._collect()
+            self._configure(is_savepoint=True)
             try:
                 spare_logs.mark_unfinished(self._folder)
                 log = self._create_log(folder, writers, point)
@@ -644,7 +714,7 @@ class WrittenFiles:
                 self._log_error(f"cannot write the undo log {folder}")
                 UndoLog(folder).remove()
                 return
-            self._note_other_writers(self._closes.closed_by_others())
+            self._find_other_writers()
             self._for_each_log(UndoLog.follow, self._logs)
             self._logs.append(log)
             log.count_in(self._space.holdings)
@@ -674,7 +744,7 @@ class WrittenFiles:
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
         from reitos.autosave.files import import_writers
         log = UndoLog.create(folder, file_clock.barrier(), point)
-        known = *self._recent, *import_writers.paths()
+        known = *self._paths.recent(), *import_writers.paths()
         opened = {os.path.realpath(path) for path in known if self._is_followed(path)}
         connected = set(filter(self._is_followed, events.open_databases()))
         for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
@@ -712,7 +782,7 @@ class WrittenFiles:
                has_waited: bool = False) -> list[str]:
         """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable.
         goes_back: the cell may not produce its later files again, so none of them may be lost.
-        has_waited: unseen changes are those of a child that continues too."""
+        has_waited: for a command that continues too, and so needs the files that its processes have written."""
         from reitos.autosave.files import import_writers
         folder, writers = os.path.join(self._folder, written.log), [file for file in reopened if file.writes]
         signatures = {after_arrival(path): signature for path, signature in written.signatures.items()}
@@ -737,7 +807,7 @@ class WrittenFiles:
             gap = self._gap_since(written, changes, goes_back)
             self._later.gaps.add(gap)
             try:
-                notices = self._undo(changes, log, folder, has_waited or is_as_saved, goes_back)
+                notices = self._undo(changes, log, folder, has_waited)
                 if self.may_have_run_on:
                     notices += library_rows.describe(changes, self.data)
                 for file in reopened:
@@ -748,7 +818,8 @@ class WrittenFiles:
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error
             self._closes.stop()  # it has counted the undo's own writes
-            self._recent.update(dict.fromkeys(written.signatures, self._folder))
+            for path in written.signatures:
+                self._paths.add(path, is_content=True)
             for writer in writers:
                 self._resume_writer(writer)
             for path in (*of_imports, *other_writers.worker_logs):
@@ -761,15 +832,15 @@ class WrittenFiles:
         self.rewound.emit()
         return notices
 
-    def _undo(self, changes: Changes, log: UndoLog | None, folder: str, has_waited: bool,
-              goes_back: bool) -> list[str]:
+    def _undo(self, changes: Changes, log: UndoLog | None, folder: str, has_waited: bool) -> list[str]:
         """Carries out the undo and returns notices. NotResumable precedes any change to a file."""
+        if has_waited or not self.may_have_run_on:
+            changes = changes.without_children()
         self._later.before_undo(changes)
         if self.ranks:
             changes = self.ranks.before_undo(changes, folder if log else None, self.ignored)
         self.rewinding.emit()
-        steps = self._find_steps(changes, folder, has_waited, log is not None, goes_back)
-        copies = self._copy_unseen_results(steps, changes) if goes_back else []
+        steps = self._find_steps(changes, folder)
         spare_logs.mark_unfinished(self._folder)
         if log:  # its savepoint is the run's last again
             log.set_spare(False)
@@ -780,7 +851,13 @@ class WrittenFiles:
         self._later.after_undo(rewind.set_aside)
         if self.ranks:
             self.ranks.after_undo()
-        return rewind.notices(copies)
+        notices = rewind.notices()
+        if continue_options.KEEP_FILES in continue_options.chosen():
+            return notices
+        if programs := list(changes.places[UNOBSERVED]):
+            notices.append(message("program-not-observed", programs=abridged(programs)))
+        deviations.files_may_differ |= bool(steps.obstacles or programs)
+        return notices
 
     def _gap_since(self, written: Written, changes: Changes, goes_back: bool) -> Gap:
         gap = Gap(written.time_ns, file_clock.barrier(), status_start_ns=written.time_ns)
@@ -792,14 +869,6 @@ class WrittenFiles:
             return gap
         last = changes.runs[max(changes.runs)]
         return gap._replace(repeated_start_ns=last.start_ns, repeated_end_ns=last.end_ns or gap.end_ns)
-
-    def _copy_unseen_results(self, steps: UndoSteps, changes: Changes) -> list[str]:
-        from reitos.autosave.files import unseen_results
-        files = unseen_results.find(steps, changes, seen={*self._opened_paths(), *changes.names})
-        copies = unseen_results.copy_all(files)
-        for node in files.values():
-            self._later.gaps.release(node)
-        return copies
 
     def _resume_writer(self, writer: Reopened) -> None:
         """Follows a file that the savepoint holds open, for which there will be no event."""
@@ -815,55 +884,8 @@ class WrittenFiles:
         self._record(change)
         self._closes.watch(path)
 
-    def _find_steps(self, changes: Changes, folder: str, has_waited: bool, has_log: bool,
-                    goes_back: bool) -> UndoSteps:
-        from reitos.autosave.files import skipping
+    def _find_steps(self, changes: Changes, folder: str) -> UndoSteps:
         if continue_options.KEEP_FILES in continue_options.chosen():
             return UndoSteps(dict.fromkeys(changes.names, f"{continue_options.VARIABLE} has keep-files"))
         shared = other_writers.held_by_others(changes.names)
-        obstacles = dict.fromkeys(shared, OTHER_WRITER)
-        if self.may_have_run_on and not has_waited:
-            mentioned = self._mentioned_paths()
-            if goes_back:
-                mentioned += self._paths_in_settings()
-            else:
-                mentioned += self._output_folders_in_settings(changes)
-            unseen = self.find_unseen(changes, mentioned, is_thorough=goes_back)
-            unseen = {path: why for path, why in unseen.items() if path not in self.changed_inputs}
-            obstacles.update(unseen if has_log else dict.fromkeys(unseen, without_log.NO_LOG))
-        obstacles = {path: why for path, why in obstacles.items()
-                     if path in changes.names or path not in self.ignored}
-        return StepFinder(changes, folder, obstacles,
-                          lambda: skipping.may_skip_work(self._source, self._namespace)).run()
-
-    def find_unseen(self, changes: Changes, mentioned: Iterable[str], is_thorough: bool) -> dict[str, str]:
-        """Returns what unseen_changes.Search finds, without the files of this run's forks and original."""
-        unseen = unseen_changes.Search(changes, mentioned, self.data).run(is_thorough)
-        claims = ForkClaims(self._lineage_folder())
-        has_forks = os.path.isdir(claims.folder)
-        return {path: why for path, why in unseen.items()
-                if not (has_forks and claims.is_forks(path)) and not self.is_relatives(path)}
-
-    def _mentioned_paths(self) -> list[str]:
-        """Where native code may write outside the working directory."""
-        values = [str(value) for name, value in list(self._namespace.items())
-                  if type(value) in (str, pathlib.PosixPath) and not name.startswith("_")]
-        texts = [self._source, *(value for value in values if len(value) < PATH_MAX)]
-        texts = [named_files.NAME_FIELD.sub("*", text) for text in texts]
-        return [path for text in texts for path in named_files.paths_in(text)][:RECENT_MAX]
-
-    def _output_folders_in_settings(self, changes: Changes) -> list[str]:
-        """Returns the folders that objects such as `args` name, and in which the cell has changed an entry."""
-        folders = set(map(os.path.dirname, changes.names))
-        if all(pathlib.Path(folder).is_relative_to(os.getcwd()) for folder in folders):
-            return []  # they are searched anyway
-        return [path for path in self._paths_in_settings() if os.path.realpath(path) in folders]
-
-    def _paths_in_settings(self) -> list[str]:
-        """Returns the files, folders and prefixes that objects such as `args` or `config` name."""
-        paths: list[str] = []
-        for name, value in list(self._namespace.items()):
-            if not name.startswith("_") and name not in ("In", "Out"):
-                files, places = named_files.find([value])
-                paths += [*files, *places]
-        return paths
+        return StepFinder(changes, folder, dict.fromkeys(shared, OTHER_WRITER)).run()

@@ -162,8 +162,6 @@ class ForkChoice:
             raise Refused(message("fork-cannot-start-over", start_over=self._file.start_over))
         if self.is_seeded and recorded["hash_seed"] != fork_request.read_hash_seed():  # it had no run file
             raise Refused(message("fork-needs-hash-seed", seed=recorded["hash_seed"]))
-        if "guard" in recorded:  # the original may have been running beside the last attempt
-            self._keeper.files.is_relatives = ForkGuard(**recorded["guard"]).is_relatives
 
     def on_loaded(self, found: Autosave | None) -> None:
         """Protects the original's files from the script, which is about to run."""

@@ -44,7 +44,6 @@ def _merge_name(names: Sequence[Name], changes: Changes) -> Name:
     if not is_ours:
         obstacle = obstacle or OTHER_WRITER
     return replace(first, left=now, in_use=False, left_digest="", obstacle=obstacle,
-                   is_deleted=any(name.is_deleted for name in names),
                    is_database=any(name.is_database for name in names))
 
 

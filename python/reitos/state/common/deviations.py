@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 _sentences: list[str] = []
 _show: Callable[[str], None] | None = None  # set once the line has been shown
+files_may_differ = False  # unlike a sentence, this explains no difference, and only rules out "Verified"
 
 
 def report(sentence: str) -> None:
@@ -34,6 +35,7 @@ def show_later_ones(show: Callable[[str], None]) -> None:
 
 def clear() -> None:
     """Call it when an attempt to continue starts, and when it ends."""
-    global _show
+    global _show, files_may_differ
+    files_may_differ = False
     _sentences.clear()
     _show = None

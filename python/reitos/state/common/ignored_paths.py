@@ -70,6 +70,15 @@ def is_incidental(path: str) -> bool:
     return bool(NOT_THE_CELLS.search(os.path.basename(path))) or not is_followed(path)
 
 
+def is_tools_own(path: str) -> bool:
+    """Whether native code or a child writes it for itself, as git does its index and a driver its buffers."""
+    folder, name = os.path.split(path)
+    if not is_followed(path) or TORCHRUN_LOG.search(path) or (folder in TEMPORARY and RUNTIME_FILE.match(name)):
+        return True
+    names = _below_working_directory(path).split(os.sep)
+    return any(NOT_THE_CELLS.search(name.replace("tfevents", "").removesuffix(".ipynb")) for name in names)
+
+
 def is_shared(folder: str) -> bool:
     """Whether unrelated programs write there all the time."""
     shared = os.sep, os.path.expanduser("~"), tempfile.gettempdir(), *TEMPORARY, "/dev", "/proc", "/sys"

@@ -312,6 +312,8 @@ class Verifier:
         if inexact and result.state != PENDING and not result.has_stopped:  # the user has been told
             result = Verification(NOT_VERIFIED, message("witness-inexact", why=inexact[0]), result.steps)
             is_shown = False
+        elif deviations.files_may_differ and result.state in (VERIFIED, CLOSE):
+            result = Verification(NOT_VERIFIED, message("witness-files-differ"), result.steps)
         self._report(result, is_shown)
 
     # ---- at a boundary ----

@@ -51,16 +51,8 @@ class ForkGuard:
         """Returns whether the path is known to belong to the original."""
         return path in self.files or _depth(path, self.folders) > _depth(path, self.own)
 
-    def is_relatives(self, path: str) -> bool:
-        """Returns whether the path is known to belong to the original, or to another of its forks."""
-        if self.is_originals(path):
-            return True
-        return bool(self.logs) and not _depth(path, self.own) and ForkClaims(self.logs).is_forks(path)
-
     def check(self, change: Change, has_created: Callable[[str], bool]) -> None:
         """Raises ForkStopped if the fork may not make this change. has_created() knows the fork's own files."""
-        if change.kind in (events.PROGRAM, events.LIST):
-            return
         path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
         target = events.resolved(change.target, False) if change.target else ""
         for each in filter(None, (path, target)):

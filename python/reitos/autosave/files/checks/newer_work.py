@@ -51,9 +51,8 @@ def _find_written(folder: str | None, files: WrittenFiles, since_ns: int, ignore
     changes = evidence.read_log(folder, files.crashed_by_ns)
     if changes is None:
         return []
-    unseen = files.find_unseen(changes, (), is_thorough=False)
     times = {}
-    for path, node in survey({*changes.names, *unseen} - ignored).items():
+    for path, node in survey(changes.names.keys() - ignored).items():
         if node is None or node.kind != FILE or not node.size:
             continue
         if node.mtime_ns >= since_ns and outputs.is_result(path):

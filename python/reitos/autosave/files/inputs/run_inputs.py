@@ -95,7 +95,6 @@ class RunInputs:
         present_job = job_values.present() | arguments.given.job
         self._variables = self._find_variables(present_job)
         self._file_changes = self._find_files(written, present_job, gather)
-        self._files.changed_inputs = set(map(os.path.realpath, self._file_changes.changed))
         plan.changes += lines.of_packages(stored.packages)
         self._scratch.draft(stored, plan, gather)
         changed = ChangedInputs()

@@ -1,0 +1,232 @@
+"""Reads the journal in which libreitos-audit.so records the changes of native code and other processes.
+
+The library keeps a file just before a call would destroy it, and then appends a record
+(src/common/audit/changes.h). It never waits for this reader, so a record describes the past: the path may have
+changed again. The journal's header tells the library what to keep, and holds the reader's position, so the
+next process reads on after a crash. A kill during drain() makes it read some records again.
+
+Methods raise OSError if the journal cannot be used. The caller serializes access.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import pathlib
+import re
+import shutil
+import stat
+import struct
+import time
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from reitos.autosave.files import events
+from reitos.autosave.files.events import Change
+from reitos.autosave.files.nodes import LINK, Node, node_of
+from reitos.state.common import file_prefix
+from reitos.state.common.event import Event
+
+VARIABLE = "REITOS_WRITES"
+POSITION = struct.Struct("qq")  # how far the journal has been read, and by which process
+SETTINGS = struct.Struct("5q2i512s512s")  # with POSITION, struct journal_header
+HEADER_BYTES = POSITION.size + SETTINGS.size
+TEXT_BYTES_MAX = 511  # of a path in the header
+ROTATED_BYTES = 1 << 20
+DAY_S = 86400
+UNREAD_DAYS = 30
+RECORD = re.compile(rb"\n([a-zA-Z]) (\d+) (\d+) (\d+) (\d+) (\d+) (-?\d+) (\d+)\0" + rb"([^\0]*)\0" * 3)
+KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, events.ALL_BYTES),
+         b"m": (events.NAME, 0), b"n": (events.NAME, 0), b"d": (events.REMOVE, 0), b"v": (events.RENAME, 0),
+         b"x": (events.PROGRAM, 0)}
+
+# Without the library, a native write is known only afterwards, from the recorder of inputs.
+opened_natively: Event[[str]] = Event()
+
+
+class Observed(NamedTuple):
+    """One path of a call that was about to happen, and may have failed.
+
+    A rename appears as REMOVE of a replaced target, RENAME of the source and NAME of the target, and again for
+    each entry of a folder. PROGRAM names a program whose changes are not recorded.
+    """
+
+    change: Change  # resolved
+    was: Node | None  # what was at the path
+    kept: str  # a link to that file or a copy of it; empty if it was not kept, or was copied before
+    pid: int
+    is_childs: bool  # the call is not that of the process which was reading the journal then
+    is_refused: bool = False  # the call has failed; see mark()
+    truncates: bool = False  # otherwise a write may have changed nothing
+
+
+class Keeping(NamedTuple):
+    """What the library keeps (src/common/audit/keeping.h). Times are those of file_clock.py."""
+
+    for_undo: bool = False
+    precious_from_ns: int = 0
+    precious_until_ns: int = 0
+    update_bytes_max: int = file_prefix.COPY_BYTES_MAX  # of a precious file that may change in place
+
+
+def decode(data: bytes, owner: int) -> tuple[list[Observed], int]:
+    """Returns the whole records, and where the last of them ends. It skips what a full disk has cut."""
+    found, end = [], 0
+    while match := RECORD.search(data, end):
+        letter, *numbers, path, kept, target = match.groups()
+        pid, mode, device, inode, size, mtime_ns, length = map(int, numbers)
+        if len(path) != length or letter.lower() not in KINDS:
+            end = match.start() + 1
+            continue
+        end = match.end()
+        kind, keeps = KINDS[letter.lower()]
+        change = Change(kind, os.fsdecode(path), keeps, os.fsdecode(target))
+        was = None
+        if stat.S_ISLNK(mode):
+            was, kept = Node(LINK, target=os.fsdecode(kept)), b""
+        elif mode:
+            was = node_of(change.path, mode, device, inode, size, mtime_ns)
+        found.append(Observed(change, was, os.fsdecode(kept), pid, pid != owner, letter.isupper(),
+                              letter == b"w"))
+    return found, end
+
+
+def _fit(path: str) -> bytes:
+    encoded = os.fsencode(path)
+    return encoded if len(encoded) <= TEXT_BYTES_MAX else b""
+
+
+def exempt_interpreter() -> bool:
+    """Leaves this process's own Python calls to audit events. Returns False if the library is not loaded."""
+    exempt = getattr(ctypes.pythonapi, "reitos_audit_exempt", None)
+    if exempt:
+        exempt(ctypes.pythonapi.Py_IsInitialized)
+    return exempt is not None
+
+
+def remove_abandoned(parent: str) -> None:
+    """Removes the old journals in a folder of them. A process that still needs its own makes it again."""
+    for path in pathlib.Path(parent).glob("*/journal"):
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:  # another process was first
+            status = os.fstat(file.fileno())
+            is_read = POSITION.unpack(file.read(POSITION.size).ljust(POSITION.size))[0] == status.st_size
+            if time.time() - status.st_mtime > DAY_S * (1 if is_read else UNREAD_DAYS):
+                shutil.rmtree(path.parent, ignore_errors=True)  # the next call removes what remains
+
+
+class Journal:
+    """`ignored` is a folder of ours, whose changes are not recorded."""
+
+    def __init__(self, folder: str, ignored: str = "") -> None:
+        self.folder = folder
+        self.keeping = Keeping()
+        self.has_lost_records = False  # the reader resets it
+        self._ignored = ignored
+        self._path = os.path.join(folder, "journal")
+        self._marks = os.path.join(folder, "marks")
+        self._read = (0, 0)  # the size and mode of the journal when it was last read
+        self._has_old = True  # a journal that was replaced may still get a record
+
+    def open(self) -> None:
+        """Creates the journal, unless an earlier process has left one. Call drain() before configure()."""
+        os.makedirs(self.folder, 0o700, exist_ok=True)
+        if not os.path.exists(self._path):
+            self._replace()
+
+    def attach(self) -> None:
+        """Makes this process, and those that it starts, record their changes here."""
+        os.environ[VARIABLE] = self.folder
+
+    def _pack_settings(self) -> bytes:
+        keeping, working = self.keeping, os.readlink("/proc/self/cwd")
+        is_ours = self._ignored and not pathlib.Path(working).is_relative_to(self._ignored)
+        return SETTINGS.pack(time.time_ns(), keeping.precious_from_ns, keeping.precious_until_ns,
+                             file_prefix.COPY_BYTES_MAX, keeping.update_bytes_max, keeping.for_undo,
+                             os.path.isdir(self._marks), _fit(self._ignored + os.sep) if is_ours else b"",
+                             _fit(working) or _fit(self.folder))
+
+    def _replace(self) -> None:
+        """Starts an empty journal. The library finds one at every moment."""
+        with open(self._path + ".new", "wb") as file:
+            file.write(POSITION.pack(HEADER_BYTES, os.getpid()) + self._pack_settings())
+        os.replace(self._path + ".new", self._path)
+
+    def configure(self, keeping: Keeping) -> None:
+        """Starts a new period, in which each file is copied again before its first change."""
+        self.keeping = keeping
+        self.open()
+        for claim in pathlib.Path(self.folder).glob("copied-*"):
+            claim.unlink()
+        with open(self._path, "r+b", buffering=0) as file:
+            os.pwrite(file.fileno(), self._pack_settings(), POSITION.size)
+
+    def mark(self, refused: Iterable[str], allowed: Iterable[str] = ()) -> None:
+        """Makes the calls fail that would change anything at or below a refused path, unless an allowed
+        path is nearer. It replaces the earlier marks. Paths are resolved."""
+        shutil.rmtree(self._marks, ignore_errors=True)  # there may be none
+        answers = dict.fromkeys(refused, "refused") | dict.fromkeys(allowed, "allowed")
+        for path, answer in answers.items():
+            mark = f"{self._marks}/{path.rstrip(os.sep)}.mark"
+            os.makedirs(os.path.dirname(mark), exist_ok=True)
+            os.symlink(answer, mark)
+        self.configure(self.keeping)
+
+    def has_news(self) -> bool:
+        """Returns whether drain() may find anything. It takes one system call."""
+        try:
+            status = os.stat(self._path)
+        except FileNotFoundError:
+            return True
+        return self._has_old or (status.st_size, status.st_mode) != self._read
+
+    @contextlib.contextmanager
+    def drain(self) -> Iterator[list[Observed]]:
+        """Yields the new records. Their kept files are then removed, except for precious ones."""
+        self.has_lost_records |= not os.path.exists(self._path)
+        self.open()
+        found: list[Observed] = []
+        with contextlib.ExitStack() as stack:
+            positions = {}
+            for path in filter(os.path.exists, (self._path + ".old", self._path)):
+                fd = stack.enter_context(open(path, "r+b", buffering=0)).fileno()
+                positions[fd] = self._read_from(fd, found)
+            yield found
+            for fd, position in positions.items():
+                os.pwrite(fd, POSITION.pack(position, os.getpid()), 0)
+        for each in found:
+            if os.path.dirname(each.kept) == self.folder:
+                pathlib.Path(each.kept).unlink(missing_ok=True)
+        self._has_old = self._read[0] > ROTATED_BYTES
+        if self._has_old:
+            self._rotate()
+
+    def _read_from(self, fd: int, found: list[Observed]) -> int:
+        """Adds the unread records of one file, and returns the position after them."""
+        status = os.fstat(fd)
+        if status.st_size < HEADER_BYTES:  # as after a power failure
+            os.pwrite(fd, POSITION.pack(HEADER_BYTES, os.getpid()) + self._pack_settings(), 0)
+        start, owner = POSITION.unpack(os.pread(fd, POSITION.size, 0))
+        start = max(start, HEADER_BYTES)
+        records, length = decode(os.pread(fd, max(0, status.st_size - start), start), owner)
+        found += records
+        if status.st_mode & stat.S_IXUSR and not os.stat(self.folder).st_mode & stat.S_IXOTH:
+            self.has_lost_records = True  # unless the file system gives every file that bit
+            os.fchmod(fd, 0o600)
+        self._read = status.st_size, status.st_mode
+        return start + length
+
+    def _rotate(self) -> None:
+        """Bounds the journal. A call that has just opened it still appends to it, under its old name."""
+        pathlib.Path(self._path + ".old").unlink(missing_ok=True)
+        with contextlib.suppress(PermissionError):  # without links it fills up, which the library reports
+            os.link(self._path, self._path + ".old")
+            self._replace()
+
+
+def drop_precious(observed: Observed) -> None:
+    """Removes the name under which the library has kept a precious file, if that is still there."""
+    if observed.kept:
+        pathlib.Path(observed.kept).unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # it holds other files, or the journal
+            os.rmdir(os.path.dirname(observed.kept))
