@@ -61,7 +61,7 @@ static const char *find_folder(const void *caller)
     if ((uintptr_t)caller - interpreter.start < interpreter.size && getpid() == interpreter.pid)
         return NULL;
     const char *folder = audit_find_variable(environ, AUDIT_ENV_WRITES);
-    return folder && *folder ? folder : NULL;
+    return folder && *folder && !audit_is_paused() ? folder : NULL;
 }
 
 /* ---- the journal ---- */
@@ -150,6 +150,8 @@ static bool resolve(const struct call *call, int dir, const char *path, bool fol
     size_t start = stop;
     while (start > 0 && path[start - 1] != '/')
         start--;
+    if (follows_link && path[stop]) /* no file can be written under a folder's name */
+        return false;
     bool fits = start < sizeof folder - 1;
     if (follows_link && read_real_path(dir, path, out)) {
         fits = strlen(out) < AUDIT_PATH_MAX - 1;

@@ -40,6 +40,11 @@ static struct log *shared;
 static THREAD_LOCAL int thread_paused;
 static THREAD_LOCAL uint64_t thread_tag;
 
+bool audit_is_paused(void)
+{
+    return thread_paused;
+}
+
 bool audit_is_active(void)
 {
     return shared && !thread_paused;

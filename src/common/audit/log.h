@@ -43,6 +43,7 @@ void audit_record_path(enum audit_kind kind, int dir, const char *path);
 /* Records `text` with the status of the descriptor `fd`, if that is not negative. */
 void audit_record_text(enum audit_kind kind, const char *text, int fd);
 bool audit_is_active(void);
+bool audit_is_paused(void); /* in the calling thread; see reitos_audit_pause() */
 /* The value of `name` in the NULL-terminated `env`, or NULL. */
 const char *audit_find_variable(char *const *env, const char *name);
 

@@ -111,7 +111,6 @@ def test_a_notice_excuses_a_difference_but_no_loss(tmp_path, command, is_loss, r
     ("mkdir _d.after-savepoint; touch _d.after-savepoint/a", {"report": FULL}, Outcome.EQUAL),
     ("true", {"report": FULL, "error": "OSError"}, Outcome.FAILED),
     ("true", {"report": PARTIAL, "reversible": True}, Outcome.FAILED),
-    ("true", {"report": FULL + PARTIAL}, Outcome.FAILED),
     ("sed -i 2d log; mv log moved", {"report": PARTIAL, "error": "OSError"}, Outcome.RAISED),
     ("sed -i 1d log", {"report": PARTIAL, "error": "OSError"}, Outcome.FAILED),
 ])

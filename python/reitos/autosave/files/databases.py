@@ -12,6 +12,8 @@ import tempfile
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.autosave.files import journal
+
 SIDECARS = "-journal", "-wal", "-shm"
 HEADER_BYTES = 100  # its counters change without the content
 
@@ -20,7 +22,8 @@ HEADER_BYTES = 100  # its counters change without the content
 def _connection(path: str) -> Iterator[Any]:
     import sqlite3
     try:
-        with contextlib.closing(sqlite3.connect(path, timeout=0, isolation_level=None)) as connection:
+        with (journal.paused(),
+              contextlib.closing(sqlite3.connect(path, timeout=0, isolation_level=None)) as connection):
             yield connection
     except sqlite3.Error as error:
         raise OSError(f"SQLite: {error}") from error

@@ -105,6 +105,17 @@ def exempt_interpreter() -> bool:
     return exempt is not None
 
 
+@contextlib.contextmanager
+def paused() -> Iterator[None]:
+    """Leaves out the native calls that this thread makes for REITOS itself."""
+    pause = getattr(ctypes.pythonapi, "reitos_audit_pause", int)
+    was_paused = pause(1)
+    try:
+        yield
+    finally:
+        pause(was_paused)
+
+
 def remove_abandoned(parent: str) -> None:
     """Removes the old journals in a folder of them. A process that still needs its own makes it again."""
     for path in pathlib.Path(parent).glob("*/journal"):

@@ -599,7 +599,7 @@ class WrittenFiles:
             kind, path, _, _ = observed.change
             if not self._is_watching or observed.is_refused:
                 continue
-            if kind != events.PROGRAM:
+            if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
             if self._is_undone(observed):
                 undone.append(observed)

@@ -204,23 +204,26 @@ with contextlib.closing(sqlite3.connect('NAME/a.db')) as db, db:
                                  "if i:\n  os.remove(f'NAME/{i - 1}')"),
     "large_replace": Operation("write('NAME/tmp', f'NAME @{i}', size=LARGE)\nos.replace('NAME/tmp', 'NAME/a')",
                                LARGE_OLD),
-    "large_rewrite": Operation("write('NAME/a', f'NAME @{i}', size=LARGE)", LARGE_OLD, kind=Kind.IRREVERSIBLE),
+    "large_rewrite": Operation("write('NAME/a', f'NAME @{i}', size=LARGE)", LARGE_OLD),
+    "large_patch": Operation(
+        "with open('NAME/a', 'r+') as file:\n  file.seek(20 * i); print(f'NAME @{i}', file=file)",
+        "write('NAME/a', '', size=LARGE)", kind=Kind.IRREVERSIBLE),
     # ---- child processes ----
-    "child_appends": Operation("os.system(f'echo NAME @{i} >> NAME/a')", kind=Kind.IRREVERSIBLE),
+    "child_appends": Operation("os.system(f'echo NAME @{i} >> NAME/a')"),
     "child_creates": Operation("""
 os.makedirs(f'NAME/{i}', exist_ok=True)
 if not os.path.exists(f'NAME/{i}/a'):
-  subprocess.run(f'echo NAME @{i} > a', shell=True, cwd=f'NAME/{i}', check=True)""", kind=Kind.IRREVERSIBLE),
+  subprocess.run(f'echo NAME @{i} > a', shell=True, cwd=f'NAME/{i}', check=True)"""),
     "child_moves": Operation("""
 if os.path.exists(f'NAME/raw/{i}'):
   write('NAME/a', head(f'NAME/raw/{i}') + f' @{i}', 'a')
   CUE
-  subprocess.run(['mv', f'NAME/raw/{i}', 'NAME'], check=True)""", RAW, kind=Kind.IRREVERSIBLE),
+  subprocess.run(['mv', f'NAME/raw/{i}', 'NAME'], check=True)""", RAW),
     "child_marks": Operation("""
 if not os.path.exists(f'NAME/{i}.done'):
   write(f'NAME/{i}', f'NAME @{i}')
   CUE
-  subprocess.run(['touch', f'NAME/{i}.done'], check=True)""", kind=Kind.IRREVERSIBLE),
+  subprocess.run(['touch', f'NAME/{i}.done'], check=True)"""),
 }
 
 # Calls on a few shared paths, which reach orders that no pattern above has. Many of them fail, on both sides.
@@ -230,12 +233,18 @@ POOL_CALLS = (
     "os.symlink(os.path.basename(FILE), FILE)", "os.remove(FILE)", "os.chmod(FILE, 0o600 + 8 * i)",
     "shutil.copy(FILE, FILE)", "os.rename(FOLDER, FOLDER)", "os.mkdir(FOLDER, 0o750)", "shutil.rmtree(FOLDER)",
 )
+# The same through other programs, whose changes become known only afterwards.
+POOL_COMMANDS = tuple(f"subprocess.run([{words}], stderr=subprocess.DEVNULL)" for words in (
+    "'sh', '-c', f'echo NAME STEP @{i} >> ' + FILE", "'sh', '-c', f'echo NAME STEP @{i} > ' + FILE",
+    "'truncate', '-cs4', FILE", "'mv', '-T', FILE, FILE", "'ln', '-PT', FILE, FILE", "'rm', FILE",
+    "'ln', '-sT', os.path.basename(FILE), FILE", "'chmod', f'6{i}0', FILE", "'cp', '-T', FILE, FILE",
+    "'mv', '-T', FOLDER, FOLDER", "'mkdir', FOLDER", "'rm', '-r', FOLDER"))
 
 
 def pool_operation(random, iterations):
     lines = []
     for step in range(random.randint(4, 8)):
-        call = random.choice(POOL_CALLS).replace("STEP", str(step))
+        call = random.choice(random.choice((POOL_CALLS, POOL_COMMANDS))).replace("STEP", str(step))
         for word, indexes in ("FILE", "012345"), ("FOLDER", "67"):
             while word in call:
                 picks = "".join(random.choices(indexes, k=iterations))

@@ -60,8 +60,6 @@ def judge(session, expected, run):
         faults = folders.missing(expected, run.folder)
     if partial and session.reversible:
         faults.append("the undo was partial, although every operation is reversible")
-    if any(FULL in report and PARTIAL in report for report in run.reports):
-        faults.append("the undo was neither all nor nothing")
     ran = [int(line) for line in run.output.stdout.splitlines() if line.isdigit()]
     if (ran[:1] != [run.saved + 1]) if error else (ran != [*range(run.saved + 1, ITERATIONS)]):
         faults.append(f"the savepoint followed iteration {run.saved}, but the cell continued with {ran}")

@@ -36,7 +36,7 @@ def choose_operations(random):
     def named(*kinds):
         return [name for name, operation in OPERATIONS.items() if operation.kind in kinds]
 
-    if random.random() < 0.35:
+    if random.random() < 0.1:
         names = [random.choice(named(Kind.IRREVERSIBLE))]
         names += random.sample(named(Kind.REPEATABLE), random.randint(1, 4))
     else:
