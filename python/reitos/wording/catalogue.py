@@ -710,7 +710,6 @@ TEXTS = {
     "result-of-several-launchers": "its ranks were not all started by one launcher of PyTorch's, such as torchrun",
     "result-returned": "{program} finished on {place}, so it does not run again. To run it anyway, {remedy}.",
     "result-unreadable": "The run was not started, because the mirror may hold its result and cannot be read: {why}. Try again, or give --mirror none to run without it.",
-    "results-did-not-fit": "It could not copy the later results. With --apply, the run may overwrite them if they still do not fit.",
     "results-may-differ": "Its results may differ from an undisturbed run: {why}.",
     "resume-failed": "Resuming failed; the kernel's log has the cause. The saved versions are unchanged (see `%reitos log`).",
     "retries-used-up": "Giving up, because no retry of {retries} is left: {cause}.",

@@ -83,10 +83,11 @@ WRITES = {
     "folder_removed": "n or (shutil.rmtree(args.out), os.mkdir(args.out)); write(path)",
     "in_place": "Path(path).touch(); write(path, mode='r+')",
     "by_child": "os.system(f'echo {word} > {path}')",
+    "removed_by_child": "n or os.system(f'rm -r {args.out}; mkdir {args.out}'); write(path)",
 }
 
 
-@pytest.mark.parametrize("name", quick_and_extended(WRITES, ["overwritten", "folder_removed", "by_child"]))
+@pytest.mark.parametrize("name", quick_and_extended(WRITES, ["overwritten", "removed_by_child", "by_child"]))
 def test_going_back_without_a_log_keeps_every_result_once(nb, elsewhere, name):
     nb.run(f"args = argparse.Namespace(out='{elsewhere}/run'); os.mkdir(args.out)\n"
            f"def save(n):\n    path = f'{{args.out}}/{{n}}'; {WRITES[name]}")
@@ -117,47 +118,11 @@ def test_cell_that_runs_again_keeps_the_files_of_its_unfinished_execution(nb):
     assert (len(holding(nb.folder, "first")), len(holding(nb.folder, "other"))) == (5, 6)
 
 
-NEIGHBOURS = {  # a variable's value, and a further statement of the loop
-    "folder": ("'ROOT/data'", "pass"),
-    "file": ("Path('ROOT/train.csv')", "pass"),
-    "prefix": ("argparse.Namespace(out='ROOT/run-')", "pass"),
-    "missing_folder": ("'ROOT/missing/model.pt'", "pass"),
-    "template": ("'ROOT/{}.pt'", "pass"),
-    "written_file": ("None", "write('ROOT/last')"),
-    "childs_argument": ("None", "os.system('test -f ROOT/train.csv')"),
-}
-
-
-@pytest.mark.parametrize("name", quick_and_extended(NEIGHBOURS, ["folder", "file", "prefix"]))
-def test_going_back_ignores_a_project_beside_a_named_path(nb, elsewhere, name):
-    value, statement = (text.replace("ROOT", str(elsewhere)) for text in NEIGHBOURS[name])
-    (elsewhere / "data").mkdir()
-    (elsewhere / "other").mkdir()
-    (elsewhere / "train.csv").touch()
-    # The other job writes on the loop's cue. Its path is in no variable, cell or argument.
-    (nb.folder / "job.sh").write_text(f"echo alien > {elsewhere}/other/unrelated.pt")
-    nb.run(f"DATA = {value}")
-    nb.run(loop(f"write('log', mode='a'); {statement}", "os.system('sh job.sh')"))
-    nb.run(prepare_going_back(nb, loses_logs=False))
-    assert len((nb.folder / "log").read_text()) == 6 * len("first")
-    assert holding(elsewhere, "alien") == [elsewhere / "other/unrelated.pt"]
-
-
 def test_going_back_keeps_a_childs_result_below_a_prefix(nb, elsewhere):
     nb.run(f"args = argparse.Namespace(out='{elsewhere}/run-')")
     nb.run(loop(after="os.system(f'mkdir -p {args.out}1; echo {word} > {args.out}1/model')"))
     nb.run(prepare_going_back(nb))
     assert len(holding(kept_for(elsewhere), "first")) == len(holding(elsewhere, "other")) == 1
-
-
-def test_going_back_skips_results_that_vanish_during_the_copying(nb):
-    nb.run(loop(after="os.system(f'mkdir -p c; echo {word} | tee a b c/model d')"))
-    nb.run("def delete_at_first_copy(event, args):\n"
-           "    if event == 'open' and str(args[0]).endswith('/a.after-savepoint'):\n"
-           "        os.system('rm -rf b c')\n"
-           "import sys; sys.addaudithook(delete_at_first_copy)")
-    nb.run(prepare_going_back(nb))
-    assert {path.name for path in holding(nb.folder, "first")} == {"a.after-savepoint", "d.after-savepoint"}
 
 
 def test_outermost_folder_can_be_removed_with_a_later_file_in_it(nb, elsewhere):
@@ -208,15 +173,10 @@ def test_pause_returns_the_files_of_a_temporary_directory(nb):
     assert not folder.exists() and not kept_for(folder).exists()
 
 
-def test_going_back_is_refused_if_a_childs_result_does_not_fit(small):
-    small.run(loop(after="os.system(f'yes {word} | head -c 30M > model')"))
-    command = prepare_going_back(small, loses_logs=False)
-    before = sorted(small.folder.rglob("*"))
-    assert "model" in small.run(f"{command} --apply", "error").text
-    assert sorted(small.folder.rglob("*")) == before
-    assert holding(small.folder, "first") == [small.folder / "model"]
-    assert "results-did-not-fit" in small.run(f"{command} --dry-run --json").text
-    small.run(f"{command} --apply")
+def test_going_back_keeps_a_childs_result_that_could_not_be_copied(small):
+    small.run(loop(after="write('new', 30 * (word == 'first')); os.system('mv new model')"))
+    small.run(prepare_going_back(small))
+    assert [path.stat().st_size for path in holding(small.folder, "first")] == [30 * MIB]
     assert holding(small.folder, "other") == [small.folder / "model"]
 
 

@@ -127,20 +127,21 @@ def test_tag_has_the_variables_from_before_the_savepoint_was_opened(nb):
     assert nb.value("seen") == str(steps("first", 9))
 
 
-def test_files_that_cannot_return_are_copied_before_the_cell_overwrites_them(nb):
+def test_going_back_returns_a_childs_file_and_keeps_its_result(nb):
     nb.run(loop("subprocess.run(['sh', '-c', f'echo {seen[-1]} > weights'])"))
     notice = go_back(nb, 3)
-    assert "NOT returned" in notice and "weights.after-savepoint" in notice
+    assert "Files returned" in notice and "weights.after-savepoint" in notice
     assert (nb.folder / ".after-savepoint/weights.after-savepoint").read_text() == "first 8\n"
     assert (nb.folder / "weights").read_text() == "second 8\n"
 
 
 def test_edit_by_somebody_else_reaches_the_logs_of_early_savepoints(nb):
     wait = "while step == 6 and mode() == 'first' and any(log.in_use for log in protected()): time.sleep(0.05)"
+    nb.run("EDITOR = 'REITOS_WRITES= sh -c \"echo user >> notes\"'")  # it is not observed as the run's
     nb.run("import time\nfrom reitos.kernel import current\n"
            "def protected(): return [log for log in current.keeper.autosave.savepoints.files._logs[-3:]]")
     nb.run_until_killed(loop("if step == 6: Path('notes').write_text('cell')", wait,
-                             "if step == 6 and mode() == 'first': os.system('echo user >> no\"\"tes')",
+                             "if step == 6 and mode() == 'first': os.system(EDITOR)",
                              "kill_if(step == 6)"))
     assert "notes (changed by something else)" in go_back(nb, 0)
 

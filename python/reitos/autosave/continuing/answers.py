@@ -38,7 +38,7 @@ def _add_late_checks(plan: ChangePlan, cell: RunningCell, autosave: Autosave) ->
     """
     checks = late_checks.current = late_checks.LateChecks(cell.files.find_log(autosave.undo_log))
     for word in sorted(set(cell.execution.gather("late checks", checks.list_failed()))):
-        note = message("batches-differed" if word == continue_options.OTHER_BATCHES else "results-did-not-fit")
+        note = message("batches-differed")
         plan.add(Change(Kind.FILE, "the last attempt", Verdict.CERTAIN, note=note, is_unavoidable=True))
         if continue_options.has_just_accepted():
             checks.accepted.append(word)

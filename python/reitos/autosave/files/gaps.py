@@ -85,6 +85,16 @@ class Gaps:
             return False
         return any(gap.status_start_ns < changed_ns <= gap.end_ns for gap in self._gaps)
 
+    def was_later(self, node: Node, is_in_span: bool) -> bool:
+        """Like is_later(), for a file that has changed since. is_in_span: one of its times was in span()."""
+        if node.inode in self._later:
+            return True
+        if node.inode in self._own:
+            return False
+        if self.was_modified_in_gap(node):
+            return True
+        return is_in_span and (self.has_gone_back or node.mtime_ns <= self.span()[0])
+
     def is_repeated(self, node: Node) -> bool:
         """Returns whether an interrupted attempt wrote the file, so that the run will produce it again."""
         return any(gap.repeated_start_ns < node.mtime_ns <= gap.repeated_end_ns for gap in self._gaps)

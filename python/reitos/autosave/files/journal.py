@@ -22,10 +22,10 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from reitos.autosave.files import events
+from reitos.autosave.files import events, kept_copies
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.nodes import LINK, Node, node_of
-from reitos.state.common import file_prefix
+from reitos.state.common import file_prefix, mark
 from reitos.state.common.event import Event
 
 VARIABLE = "REITOS_WRITES"
@@ -150,7 +150,8 @@ class Journal:
         os.environ[VARIABLE] = self.folder
 
     def _pack_settings(self) -> bytes:
-        keeping, working = self.keeping, os.readlink("/proc/self/cwd")
+        keeping = self.keeping
+        working = os.path.normpath(os.path.join(os.readlink("/proc/self/cwd"), mark.script_folder))
         is_ours = self._ignored and not pathlib.Path(working).is_relative_to(self._ignored)
         return SETTINGS.pack(time.time_ns(), keeping.precious_from_ns, keeping.precious_until_ns,
                              file_prefix.COPY_BYTES_MAX, keeping.update_bytes_max, keeping.for_undo,
@@ -178,9 +179,9 @@ class Journal:
         shutil.rmtree(self._marks, ignore_errors=True)  # there may be none
         answers = dict.fromkeys(refused, "refused") | dict.fromkeys(allowed, "allowed")
         for path, answer in answers.items():
-            mark = f"{self._marks}/{path.rstrip(os.sep)}.mark"
-            os.makedirs(os.path.dirname(mark), exist_ok=True)
-            os.symlink(answer, mark)
+            link = f"{self._marks}/{path.rstrip(os.sep)}.mark"
+            os.makedirs(os.path.dirname(link), exist_ok=True)
+            os.symlink(answer, link)
         self.configure(self.keeping)
 
     def has_news(self) -> bool:
@@ -237,7 +238,7 @@ class Journal:
 
 def drop_precious(observed: Observed) -> None:
     """Removes the name under which the library has kept a precious file, if that is still there."""
-    if observed.kept:
+    if kept_copies.SUFFIX in os.path.dirname(observed.kept):
         pathlib.Path(observed.kept).unlink(missing_ok=True)
-        with contextlib.suppress(OSError):  # it holds other files, or the journal
+        with contextlib.suppress(OSError):  # it holds other files
             os.rmdir(os.path.dirname(observed.kept))

@@ -4,6 +4,9 @@ Each call that changes a file is checked just before it happens. If it would des
 renamed aside (aside.py), or copied if the call needs its content. While the clean-up code of a paused cell
 runs, every file is treated so. The undo logs learn the new name, so that continuing renames the file back.
 
+The observing library keeps files from native code and children by itself, judging only by their times. Its
+records arrive afterwards, and the protected files among them then get their kept names. It cannot stop a call.
+
 If a file cannot be kept, FileNotKept stops the cell before the call. The exception is what an interrupted
 attempt wrote and the run now writes again: plain Python would overwrite that too, so there is only a notice.
 
@@ -20,12 +23,14 @@ import collections
 import contextlib
 import errno
 import os
-from collections.abc import Iterable, Iterator
+import shutil
+from collections.abc import Iterator
 
-from reitos.autosave.files import aside
+from reitos.autosave.files import aside, databases
 from reitos.autosave.files.events import CONNECT, REMOVE, RENAME, WRITE, Change, Effect
 from reitos.autosave.files.gaps import Gaps
-from reitos.autosave.files.kept_copies import FREE_SHARE, SUFFIX
+from reitos.autosave.files.journal import Observed
+from reitos.autosave.files.kept_copies import FREE_SHARE, SUFFIX, name_for, unused_name
 from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
@@ -78,7 +83,6 @@ class LaterFiles:
         self.gaps = Gaps()
         self.is_paused = False
         self._reported: set[tuple[str | None, str]] = set()  # message codes, with the folders that they named
-        self._precautions: dict[str, str] = {}  # path -> the link that keeps it from a child process
         self._undone: dict[str, tuple[str, Node]] = {}  # path -> the kept name of what the undo has set aside
         self._expendable: dict[int, Expendable] = collections.defaultdict(Expendable)  # by device
 
@@ -114,6 +118,10 @@ class LaterFiles:
     def before_change(self, change: Change, effect: Effect = Effect.OTHER) -> None:
         """Keeps what the change would destroy. Its paths are resolved. Raises FileNotKept."""
         self._keep_affected(change, effect)
+        self._make_space(change)
+
+    def _make_space(self, change: Change) -> None:
+        """Removes expendable files, now that the run may need their space."""
         if self.is_paused:
             return
         written = change.target or change.path
@@ -206,11 +214,10 @@ class LaterFiles:
         if not self._is_protected(path, node):
             return
         is_repeated = self.gaps.is_repeated(node) and not self.is_paused
-        is_only_result = self.gaps.is_of_unfinished_run(node)
         needed_bytes = 0  # to write the file again
         if is_repeated:
             needed_bytes = node.size * FREE_SHARE
-        elif is_only_result and not is_deleted and aside.link not in methods:
+        elif self.gaps.is_of_unfinished_run(node) and not is_deleted and aside.link not in methods:
             needed_bytes = node.size
         try:
             if needed_bytes > free_bytes(path):
@@ -224,7 +231,11 @@ class LaterFiles:
         remaining = node_at(path)
         if remaining is not None and not os.path.samefile(path, kept):
             self.gaps.release(remaining)
-        if is_repeated or (is_deleted and not self.is_paused and not is_only_result):
+        self._after_keeping(path, node, kept, is_deleted)
+
+    def _after_keeping(self, path: str, node: Node, kept: str, is_deleted: bool) -> None:
+        is_unwanted = is_deleted and not self.gaps.is_of_unfinished_run(node)
+        if not self.is_paused and (is_unwanted or self.gaps.is_repeated(node)):
             self._add_expendable(kept, node_at(kept))
         self._report_kept(path, kept)
 
@@ -236,6 +247,9 @@ class LaterFiles:
         why = error.strerror or str(error)
         if not is_repeated and continue_options.KEEP_FILES not in continue_options.chosen():
             raise FileNotKept(message("file-cannot-be-kept", path=shown(path), why=why)) from None
+        self._report_lost(path, why)
+
+    def _report_lost(self, path: str, why: str) -> None:
         text = message("later-file-not-kept", path=shown(path), why=why)
         if self._is_first(text, os.path.dirname(path)):
             self._notices.show(text, True)
@@ -253,24 +267,43 @@ class LaterFiles:
         if self._is_first(text, kept.partition(SUFFIX)[0]):
             self._notices.show(text, False)
 
-    def before_cleaning_program(self, paths: Iterable[str]) -> None:
-        """Links the files that a child process of a paused cell may delete, such as `rm -r`."""
-        for path, node in survey(paths).items():
-            if node is None or node.kind != FILE or path in self._precautions:
-                continue
-            label = self._label(path, node)
-            try:
-                self._precautions[path] = aside.keep(path, [aside.link, aside.copy], self._announce, label)
-            except OSError as error:
-                self._on_failure(path, error, is_repeated=False)
+    # ---- native code and child processes ----
 
-    def end(self) -> None:
-        """Removes the links to files that no child process has deleted after all. Raises OSError."""
-        for path, kept in self._precautions.items():
-            if not os.path.exists(kept):
-                continue
-            if os.path.exists(path) and os.path.samefile(path, kept):
-                os.unlink(kept)
-                aside.remove_empty_folders(kept)
-            else:
-                self._report_kept(path, kept)
+    def after_change(self, observed: Observed, is_of_crash: bool = False) -> Observed:
+        """Gives a protected file that the library has kept its kept name. Returns the record for the undo logs.
+
+        If the file itself now has the kept name, that is the target of the record's change.
+        is_of_crash: a process that has died has left the record. Its gaps are unknown,
+        so the library's choice stands.
+        """
+        change, node, staged = observed.change, observed.was, observed.kept
+        path = change.path
+        self._make_space(change)
+        if node is None or not node.size or databases.main_file(path) != path:
+            return observed
+        is_precious = SUFFIX in os.path.dirname(staged)
+        is_later = is_precious if is_of_crash else self.gaps.was_later(node, is_precious)
+        if not is_later and not self.is_paused:
+            return observed
+        is_deleted = change.kind == REMOVE and not os.path.lexists(path)
+        if staged and os.path.exists(staged):
+            kept = self._adopt(staged, path, "" if is_later else PAUSED)
+            is_link = change.kind == REMOVE and node_at(kept) == node
+            if not is_link:
+                self.gaps.release(node)
+            self._after_keeping(path, node, kept, is_deleted)
+            return observed._replace(change=change._replace(target=kept if is_link else ""), kept=kept)
+        if is_later and not staged and (change.kind == REMOVE or observed.truncates):
+            self._report_lost(path, os.strerror(errno.ENOSPC))
+            self.gaps.release(node)
+        elif is_later:
+            self.gaps.mark_later(node)  # an append is about to change its times
+        return observed
+
+    def _adopt(self, staged: str, path: str, label: str) -> str:
+        """Moves the file away from the library's name, which the caller removes. Returns its kept name."""
+        try:
+            return str(shutil.move(staged, name_for(path + label)))
+        except OSError:  # the disk may have no space for a folder
+            self._notices.log_error(f"cannot move {staged}")
+            return str(shutil.move(staged, unused_name(staged)))

@@ -424,7 +424,9 @@ class UndoLog:
         original = self.changes.living_original(observed.was)
         if original is None:
             return
-        if kind == events.REMOVE:
+        if kind == events.REMOVE and observed.change.target:  # later_files.py keeps it there
+            self.before_naming(observed.change.target, observed._replace(was=None))
+        elif kind == events.REMOVE:
             self._keep_removed(original, observed)
         elif kind == events.WRITE and not keeps:
             self._copy_kept(original, observed.kept)

@@ -48,7 +48,7 @@ from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
-from reitos.autosave.files.journal import Keeping, Observed, opened_natively
+from reitos.autosave.files.journal import Keeping, Observed, drop_precious, opened_natively
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.observer import Observer
@@ -240,8 +240,10 @@ class WrittenFiles:
     def _attach(self, crashed_ns: int | None) -> None:
         """Opens the history's journal. What the last process has left there belongs in the logs of its cell."""
         def recover(calls: list[Observed]) -> None:
-            if unread := list(filter(self._is_undone, calls)):
+            if unread := [self._later.after_change(call, True) for call in calls if self._is_undone(call)]:
                 self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
+            for call in calls:
+                drop_precious(call)
 
         name = self.lineage if self.lineage not in ("", "unnamed") else f"process-{self._pid}"
         folder = os.path.join(self.data, "writes", name)
@@ -602,11 +604,13 @@ class WrittenFiles:
             if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
             if self._is_undone(observed):
-                undone.append(observed)
+                undone.append(self._later.after_change(observed) if self._later.is_active else observed)
                 self._note_observed(observed)
         if undone:
             self._recorded.clear()  # a path may now name another file
             self._for_each_log(UndoLog.note_observed, undone)
+        for observed in calls:
+            drop_precious(observed)
 
     def _note_observed(self, observed: Observed) -> None:
         kind, path, _, _ = observed.change

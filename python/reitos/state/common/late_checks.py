@@ -13,7 +13,7 @@ from pathlib import Path
 
 from reitos.state.common import continue_options
 
-WORDS = continue_options.OTHER_BATCHES, continue_options.KEEP_FILES
+WORDS = (continue_options.OTHER_BATCHES,)
 
 
 @dataclass
