@@ -90,6 +90,7 @@ TEXTS = {
     "collectives-not-counted": "its collectives cannot be counted ({why})",
     "command-cannot-continue": "cannot continue {program}: {why}",
     "command-continues": "The same command continues at the savepoint from {time}, {where}.",
+    "command-files-returned": "The command has deleted or overwritten files of the run that now continues. They are back: {files}.",
     "command-has-ended": "the command has ended (add `wait` after `&`), or has deleted its .resume.d folder",
     "command-has-no-folder": "its command has no folder for savepoints ({why})",
     "command-has-secret": "its command contains a secret; let the program read that from the environment",

@@ -52,6 +52,7 @@ static int find_interpreter(struct dl_phdr_info *info, size_t size, void *functi
 
 void reitos_audit_exempt(const void *function)
 {
+    interpreter.size = 0;
     dl_iterate_phdr(find_interpreter, (void *)(uintptr_t)function);
 }
 

@@ -147,7 +147,8 @@ static int remove_step(const char *job, const char *path, struct err *e)
     autojson json_t *unfinished = list_matches(job, "", "*" SUFFIX);
     if (rc < 0 || json_array_size(unfinished) || run_files_has_attempt(job))
         return rc;
-    rc = run_files_remove_matches(job, "", "@(*.files|*.done|*.from|attempt-*|tasks-*.address)", e);
+    const char *records = "@(*.files|*.done|*.from|attempt-*|tasks-*.address|writes)";
+    rc = run_files_remove_matches(job, "", records, e);
     rmdir(job); /* stays if it has anything else */
     return rc;
 }

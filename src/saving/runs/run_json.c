@@ -2,8 +2,8 @@
 
 #include <fnmatch.h>
 #include <string.h>
-#include <unistd.h>
 #include <sys/param.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/config/conf.h"

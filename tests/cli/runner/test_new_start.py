@@ -85,3 +85,28 @@ def test_other_arguments_keep_only_the_unfinished_runs_files(machine):
     attempt(machine, "second", "finish", *COMMAND, "--other")
     attempt(machine, "third", "finish", *COMMAND, "--other")
     assert kept(machine) == [("early", "first"), ("late", "first")]
+
+
+JOB = "run", "--resume", "--", "sh", "job.sh"
+
+
+def write_job(machine):
+    (machine.work / "job.sh").write_text(f"rm -rf out; cat .cache/word > settings; exec {PYTHON} train.py")
+
+
+def test_job_script_destroys_nothing_of_a_step_that_starts_again(machine):
+    write_job(machine)
+    attempt(machine, "first", "raise", *JOB)
+    assert attempt(machine, "second", "finish", *JOB).err.count("It is kept as") == 1
+    attempt(machine, "third", "finish", *JOB)
+    assert kept(machine) == [("early", "first"), ("late", "first"), ("settings", "first")]
+    assert not list(machine.work.glob("*.resume.d"))
+
+
+def test_continued_step_gets_its_own_files_back_but_not_the_job_scripts(machine):
+    write_job(machine)
+    attempt(machine, "first", "kill", *JOB)
+    attempt(machine, "second", "kill", *JOB)
+    attempt(machine, "third", "finish", *JOB)
+    texts = [(machine.work / name).read_text() for name in ("out/early", "out/late", "settings")]
+    assert texts == ["first", "third", "third"]

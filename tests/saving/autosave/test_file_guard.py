@@ -133,12 +133,13 @@ def test_rerun_of_the_cell_does_not_hide_the_change(nb, edit):
     assert "best (replaced)" in nb.run(f"%reitos continue {nb.autosaves()[0]['version']}", "error").text
 
 
-def test_job_script_that_resets_its_outputs_is_stopped(machine):
+def test_step_gets_back_the_outputs_that_its_job_script_resets(machine):
     (machine.work / "train.py").write_text(BEST)
     (machine.work / "job.sh").write_text(f"rm -f best; echo header > rows; {PYTHON} train.py")
     machine("run", "--resume", "--", "sh", "job.sh", rc=1)
-    done = machine("run", "--resume", "--", "sh", "job.sh", rc=2)
-    assert "rows (replaced), best (erased)" in done.err and not done.out
+    done = machine("run", "--resume", "--", "sh", "job.sh")
+    assert "They are back: best, rows." in done.err and done.out == "evaluated real\n"
+    assert (machine.work / "rows").read_text().split() == ["header", *"01234"]
 
 
 def test_script_starts_plainly_instead_of_displacing_its_checkpoint(machine):

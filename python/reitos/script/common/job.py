@@ -10,6 +10,7 @@ The job's folder has these files for each step, and a folder for each `reitos ru
     STEP.files, STEP.done            what it has read and written (step_files.py), until the job succeeds
     STEP.from                        that --from has taken it back (back/of_job.py), likewise
     tasks-ID.address                 while the tasks of srun or mpirun look for each other (ranks/roll_call.py)
+    writes/                          what the command's own lines have destroyed (steps/command_files.py)
     attempt-ID/job, running          from run_job.c: settings, and a lock
     attempt-ID/earlier               when the unfinished attempts were at work (earlier_attempts.py)
     attempt-ID/NAME.process          a Member for each run and launcher that this attempt has started
@@ -36,6 +37,7 @@ EXTENDED_VARIABLE = "REITOS_PATH_EXTENDED"  # a front end has put the hook befor
 HOOK = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "hook")  # for PYTHONPATH
 ORIGIN_VARIABLE = "REITOS_RUN_ORIGIN"  # see src/cli/runner/run_origin.h
 FILES, DONE = ".files", ".done"
+WRITES = "writes"  # run_job.c has this name too
 NAMED_RUNS = "/reitos-runs/"  # in the path of each run with --name; see run_name.c
 
 

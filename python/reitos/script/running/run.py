@@ -50,7 +50,7 @@ from reitos.script.common import (
     source,
     undo_folder,
 )
-from reitos.script.common.job import Rank
+from reitos.script.common.job import Attempt, Rank
 from reitos.script.common.run_file import PYTHON, RunFile
 from reitos.script.common.step import Step
 from reitos.script.recovery import stale_savepoint
@@ -433,6 +433,7 @@ class Run:
         if dry_run.is_requested():
             self._show_plan(found)
         keeper.check_store()
+        self._settle_command_files(bool(found and not found.fork))
         rebuilds_because = ""
         if found:
             self.fallback.watch(None)
@@ -455,6 +456,13 @@ class Run:
                     self.fallback.fail(why)
                 raise Refused(self._describe_failure(failure))
         return tree
+
+    def _settle_command_files(self, is_continued: bool) -> None:
+        """Takes back the run's files that its job's command has deleted or overwritten. Raises OSError."""
+        if self.job_attempt and earlier_attempts.of_job(self.job_attempt):
+            from reitos.script.steps import command_files
+            command_files.settle(Attempt(self.job_attempt), self._file.record if is_continued else None,
+                                 self._keeper.files.console_logs)
 
     def _keep_earlier_files(self, is_continued: bool) -> None:
         """Makes a new start keep the files of unfinished attempts. A savepoint has these periods already."""

@@ -17,11 +17,12 @@ import subprocess
 import sys
 import time
 
+from reitos import programs
 from reitos.script import report
 from reitos.script.back import of_job
 from reitos.script.common import callers, earlier_attempts, outcomes, run_file
 from reitos.script.common.earlier_attempts import EarlierAttempts
-from reitos.script.common.job import DONE, VARIABLE, Attempt, Member, forget
+from reitos.script.common.job import DONE, VARIABLE, WRITES, Attempt, Member, forget
 from reitos.script.common.notify import notify
 from reitos.script.common.step import Step
 from reitos.wording.messages import message
@@ -165,14 +166,19 @@ def _clean_up(attempt: Attempt, has_succeeded: bool) -> None:
 
 
 def _record_outcome(attempt: Attempt, has_succeeded: bool) -> None:
-    """Tells the next attempt which files to keep."""
+    """Tells the next attempt which files to keep, and reports those that this one has kept."""
     attempts = EarlierAttempts(attempt.settings["data"], attempt.folder)
-    if not has_succeeded:
-        attempts.begin([attempt.started_ns])
-    elif glob.glob(f"{glob.escape(attempt.folder)}/*.resume"):
-        attempts.finish(remaining=earlier_attempts.of_job(attempt.path))
+    has_runs = glob.glob(f"{glob.escape(attempt.folder)}/*.resume")
+    if has_succeeded:
+        attempts.finish(remaining=earlier_attempts.of_job(attempt.path) if has_runs else None)
     else:
-        attempts.finish()
+        attempts.begin([attempt.started_ns])
+    if os.path.isdir(f"{attempt.folder}/{WRITES}"):
+        programs.provide_extension()
+        from reitos.script.steps import command_files  # it needs the extension
+        command_files.settle(attempt)
+        if not has_runs:  # no step will ask for its files
+            _remove(f"{attempt.folder}/{WRITES}")
 
 
 def _describe_failure(attempt: Attempt, code: int) -> str:

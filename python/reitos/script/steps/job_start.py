@@ -7,9 +7,11 @@ import glob
 import os
 import sys
 
+from reitos import programs
 from reitos.script.common import job
 from reitos.script.common.earlier_attempts import EarlierAttempts, first_start
 from reitos.script.common.job import Attempt
+from reitos.wording.messages import message
 
 
 def _find_starts(attempt: Attempt) -> list[int]:
@@ -26,5 +28,13 @@ def _find_starts(attempt: Attempt) -> list[int]:
 def main() -> None:
     attempt = Attempt(sys.argv[1])
     period = EarlierAttempts(attempt.settings["data"], attempt.folder).begin(_find_starts(attempt))
-    if period:
-        job.write_json(f"{attempt.path}/earlier", period._asdict())
+    if period is None:
+        return
+    job.write_json(f"{attempt.path}/earlier", period._asdict())
+    try:
+        programs.provide_extension()
+    except ImportError as error:
+        sys.exit(f"reitos run: {message('python-cannot-save', python=sys.executable, why=error)}")
+    from reitos.script.steps import command_files  # it needs the extension
+    journal = command_files.journal_of(attempt)
+    journal.configure(journal.keeping)

@@ -1,5 +1,6 @@
 module_files = files(
   '__init__.py',
+  'command_files.py',
   'job_end.py',
   'job_start.py',
   'runs_first.py',

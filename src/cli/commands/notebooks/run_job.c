@@ -41,7 +41,8 @@
 
 struct job {
     const struct cli *cli;
-    char *attempt; /* this process's own folder, inside the job's */
+    char *attempt;          /* this process's own folder, inside the job's */
+    char *writes;           /* the variable that names the command's journal; may be NULL */
     bool may_follow_others; /* earlier attempts may be unfinished */
     bool has_warned;
     bool is_paused; /* a step has ended the command; see python/reitos/script/pausing */
@@ -237,18 +238,20 @@ static void warn_unless_hooked(void *arg)
           stderr);
 }
 
-/* Ours, with two variables replaced. The array is on the heap; its strings are borrowed. */
-static char **make_environment(char *python_path, char *job)
+/* Ours, with the job's variables. The array is on the heap; its strings are borrowed. */
+static char **make_environment(char *python_path, char *job, char *writes)
 {
     size_t count = 0;
     while (environ[count])
         count++;
-    char **entries = xcalloc(count + 3, sizeof *entries), **end = entries;
+    char **entries = xcalloc(count + 4, sizeof *entries), **end = entries;
     for (size_t i = 0; i < count; i++)
-        if (fnmatch("PYTHONPATH=*", environ[i], 0) && fnmatch("REITOS_JOB=*", environ[i], 0))
+        if (fnmatch("PYTHONPATH=*", environ[i], 0) && fnmatch("REITOS_JOB=*", environ[i], 0) &&
+            (!writes || fnmatch("REITOS_WRITES=*", environ[i], 0)))
             *end++ = environ[i];
     *end++ = python_path;
-    *end = job;
+    *end++ = job;
+    *end = writes;
     return entries;
 }
 
@@ -301,7 +304,7 @@ static int run_hooked(const struct cli *c, struct job *job, struct command_end *
         return rc;
     autofree char *path = xasprintf("PYTHONPATH=%s%s%s", hook, *old ? ":" : "", old);
     autofree char *attempt = xasprintf("REITOS_JOB=%s", job->attempt);
-    autofree char **environment = make_environment(path, attempt);
+    autofree char **environment = make_environment(path, attempt, job->writes);
     struct command_process command = {c,   environment,     PATIENCE_S,     warn_unless_hooked,
                                       job, start_recording, stop_runs_first};
     warn_of_lost_hook(c, job);
@@ -348,11 +351,16 @@ static int find_step_to_go_back(const struct cli *c, const struct job *job, stru
 }
 
 /* Lets the command keep the files of unfinished attempts. Python reports its own failure. */
-static int follow_other_attempts(const struct cli *c, const struct job *job, struct err *e)
+static int follow_other_attempts(const struct cli *c, struct job *job, struct err *e)
 {
     int ignored;
     const char *args[] = {job->attempt, NULL};
-    return run_module(c, "reitos.script.steps.job_start", args, &ignored, e);
+    int rc = run_module(c, "reitos.script.steps.job_start", args, &ignored, e);
+    autofree char *folder = name_folder(c);
+    autofree char *writes = xasprintf("%s/writes", folder);
+    if (access(writes, F_OK) == 0)
+        job->writes = xasprintf("REITOS_WRITES=%s", writes);
+    return rc;
 }
 
 static int run_attempt(const struct cli *c, struct job *job, struct err *e)
@@ -409,5 +417,6 @@ int run_job(const struct cli *c, struct err *e)
         rc = run_attempt(c, &job, e);
     script_footprint_free(job.footprint);
     free(job.attempt);
+    free(job.writes);
     return rc;
 }
