@@ -200,7 +200,7 @@ PYTHON_ALLOWED = {
     "stale": "modules analysis state autosave",
     "tasks": "modules analysis audit",
     "repro": "modules audit",
-    "repeat": "modules analysis audit launch state kernel tasks repro",
+    "repeat": "modules analysis audit launch state autosave/files kernel tasks repro",
     "package": "modules audit tasks repeat",
     "contexts": "modules state tasks",
     "tuning": "modules state autosave kernel contexts",

@@ -60,7 +60,8 @@ def run(tmp_path_factory):
                 if "crash" in reply:
                     pytest.fail(reply["crash"], pytrace=False)
                 if not reply.get("restart"):
-                    files = {str(p): p.is_dir() or p.read_bytes() for p in folder.rglob("*")}
+                    files = {str(p): p.is_dir() or p.read_bytes() for p in folder.rglob("*")
+                             if ".after-savepoint" not in str(p)}
                     return reply | {"files": files, "restarts": restarts}
             raise AssertionError(f"restarts do not end: {reply}")
 

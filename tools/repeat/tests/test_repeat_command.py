@@ -71,10 +71,23 @@ def test_written_files_are_restored_unless_changes_are_to_be_kept(cli):
     done = repeat(cli)
     assert (done.ran, done.texts[1], result.read_text()) == ([], "cell", "cell")
     assert "the cell's version was restored" in done.err
+    assert (cli.work / ".after-savepoint/result.after-savepoint").read_text() == "user"
     result.write_text("user")
     done = repeat(cli, "--keep-changed-files")
     assert (done.ran, done.texts[1], result.read_text()) == ([1], "user", "user")
     assert "result changed after cell 1" in done.err
+
+
+def test_cell_that_runs_keeps_an_edited_output_but_not_its_own(cli):
+    source = "import os\nfor n in 'edited', 'own': open(n, 'w').write('{}')\nos.system('rm -f other')"
+    write(cli, source.format("first"))
+    repeat(cli)
+    for name in "edited", "other":
+        (cli.work / name).write_text(f"user's {name}")
+    write(cli, source.format("second"))
+    assert repeat(cli).err.count("It is kept as .after-savepoint/edited") == 1
+    kept = sorted(path.read_text() for path in (cli.work / ".after-savepoint").iterdir())
+    assert kept == ["user's edited", "user's other"]
 
 
 def test_environment_and_packages_are_inputs(cli):

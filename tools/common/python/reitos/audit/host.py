@@ -19,7 +19,7 @@ DIRECTORY = "dir"
 UNKNOWN = "?"  # equal to no recorded token
 KEYED_RELEASES = "0.1.0", "0.2.0"  # the versions of REITOS that older keys may include
 SETTLED_NS = 2_000_000_000  # a younger file can change again without a new timestamp
-UNLISTED = re.compile(r"__pycache__|\.ipynb_checkpoints|\.reitos-\w+\.tmp")
+UNLISTED = re.compile(r"__pycache__|\.after-savepoint|\.ipynb_checkpoints|\.reitos-\w+\.tmp")
 # These describe the account or terminal. They are inputs only where the notebook's own code reads them.
 SESSION_VARIABLE = re.compile(
     r"(REITOS|JPY|JUPYTER|XDG|SSH|LC|CONDA|TERM|TMUX|DBUS|VSCODE|PYTEST)(_.*)?|HOME|USER(NAME)?|LOGNAME|LNAME"

@@ -25,6 +25,7 @@ tool_python += {'repeat': files(
   'object_graph.py',
   'open_logs.py',
   'output_files.py',
+  'overwritten_files.py',
   'planner.py',
   'printed_counts.py',
   'process_state.py',

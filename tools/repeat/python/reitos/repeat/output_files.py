@@ -45,6 +45,10 @@ class OutputFiles:
         self._kept: set[str] = set()
         self._was_killed = ledger.get("running", False)  # so a change may be the notebook's own
 
+    def own_tokens(self) -> set[str]:
+        """Returns the contents with which the notebook has last left its files."""
+        return set(self._written.values())
+
     def hide_leftovers(self, record: Json, is_latest: bool, earlier: set[str]) -> dict[str, str]:
         """Overrides that remove what the notebook has created since the record's cell started.
 

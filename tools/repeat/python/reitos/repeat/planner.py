@@ -6,7 +6,7 @@ import collections
 import functools
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import PurePath
 
@@ -72,6 +72,7 @@ class Planner:
         self.cache = Cache(job["cache"], Limits(**job.get("space", {})))
         self.host = Host(job, self.cache)
         self.output_files = OutputFiles(self.cache, self.host, job.get("keep_changed_files", False))
+        self.keep_file: Callable[[str], str] | None = None  # only in a kernel; see overwritten_files.py
         self.rollback = Rollback(self.host)
         self.seeding: Json | None = job.get("seeding")  # `seed` and `deterministic`
         self.codes = compute_code_keys(self.cells, self.seeding)
@@ -301,11 +302,12 @@ class Planner:
         sizes = {name: status.st_size if status else None for name, status in found.items()}
         self.rollback.add(reuse.record["inputs"], reuse.files.writes, sizes)
         self.output_files.note_created(sizes)
+        for name in reuse.files.replaced:
+            assert self.keep_file
+            kept = self.keep_file(self.host.absolute(name))
+            self.notes.append(f"{name} changed after cell {len(self.done) + 1} wrote it; the cell's version "
+                              f"was restored, and the other is kept as {kept}.")
         self.output_files.restore(reuse.files)
-        self.notes += [
-            f"{name} changed after cell {len(self.done) + 1} wrote it; the cell's version was restored."
-            for name in reuse.files.replaced
-        ]
         self.notes += [
             f"Warning: {name} changed after cell {len(self.done) + 1} wrote it, and was left as it "
             "is. Delete it to restore the cell's version."
@@ -367,7 +369,7 @@ class Planner:
         """The reply to the runner: every cell is reused, or none."""
         self.cache.lock()
         matches = self.match_next()
-        if len(matches) < len(self.cells):
+        if len(matches) < len(self.cells) or any(match.files.replaced for match in matches):
             self.host.save_hashes()
             return {"reused": []}
         reused = [self.reuse(match) for match in matches]

@@ -12,6 +12,7 @@ from reitos.audit.cache import DamagedObject, Json
 from reitos.repeat import process_state
 from reitos.repeat.cell_audit import CellAudit
 from reitos.repeat.images import RestoreError
+from reitos.repeat.overwritten_files import OverwrittenFiles
 from reitos.repeat.planner import NEEDS_HISTORY, READS_ALL, Planner
 from reitos.repeat.report import explain_next_run
 from reitos.repeat.task_session import TaskSession
@@ -48,6 +49,8 @@ class Session:
             self.planner.cache.write_hash_seed(host.hash_seed)
         if self.planner.seeding:
             apply_seeding(**self.planner.seeding)
+        self._overwritten = OverwrittenFiles(job["cache"], host)
+        self.planner.keep_file = self._overwritten.keep
         self.tasks = TaskSession(self.planner)
         self.audit = CellAudit(shell, self.planner)
         self._widgets: set[str] = set()  # those that earlier cells created
@@ -55,11 +58,13 @@ class Session:
 
     def start(self) -> Json:
         with events.paused():
+            self._keep_overwritten()  # by a command that was killed
             return self._reply(self._reuse_and_prepare())
 
     def advance(self, request: Json) -> Json:
         self.audit.stop()
         with events.paused():
+            self._keep_overwritten()
             index = len(self.planner.done)
             # Identical tasks are told apart by their order in the cell, which continuing would start again.
             marked_outputs = None if self.tasks.end_cell(index) else request.get("marked_outputs")
@@ -85,6 +90,11 @@ class Session:
                 self._close()
                 return self._reply(restored)
             return self._reply(restored | self._reuse_and_prepare())
+
+    def _keep_overwritten(self) -> None:
+        """A longer loop writes to the shorter one's paths, where a clean run might have chosen new ones."""
+        own_tokens = set() if self.audit.extension.first else self.planner.output_files.own_tokens()
+        self.planner.notes += self._overwritten.settle(own_tokens)
 
     def _reply(self, fields: Json) -> Json:
         notes, self.planner.notes = self.planner.notes, []
@@ -161,6 +171,7 @@ class Session:
         self.shell.execution_count = index + 1
         shell_state.number_inputs(self.shell, 0, "")
         self.planner.output_files.save(running=True)
+        self._overwritten.begin()
         self.tasks.begin_cell(index, self.audit.library_use, self.shell.user_ns)
         self.audit.begin()
         if not self.audit.extension.first:  # otherwise a note already says where the cell continues
