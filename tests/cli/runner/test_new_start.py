@@ -4,6 +4,7 @@ import contextlib
 import json
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ def setting(name):
 pathlib.Path("out").mkdir(exist_ok=True)
 pathlib.Path("out/early").write_text(setting("word"))
 for step in range(4):
-    save_if(step == 1 and setting("end") != "raise", setting("word"))
+    save_if(step == 1 and setting("end") != "raise", setting("word")[:9])
     if step == 2 and setting("end") == "kill early":
         os.kill(os.getpid(), 9)
     if step == 3:
@@ -110,3 +111,41 @@ def test_continued_step_gets_its_own_files_back_but_not_the_job_scripts(machine)
     attempt(machine, "third", "finish", *JOB)
     texts = [(machine.work / name).read_text() for name in ("out/early", "out/late", "settings")]
     assert texts == ["first", "third", "third"]
+
+
+def test_child_process_destroys_nothing_of_the_unfinished_run(machine):
+    by_child = "os.system('rm -f out/late; cp .cache/word out/early')"
+    (machine.work / "train.py").write_text(
+        SCRIPT.replace('pathlib.Path("out/early").write_text(setting("word"))', by_child))
+    attempt(machine, "first", "raise", *RUN)
+    assert attempt(machine, "second", "finish", *RUN).err.count("It is kept as") == 1
+    assert kept(machine) == [("early", "first"), ("late", "first")]
+
+
+@pytest.fixture
+def volume(machine):
+    """The output folder, as a disk of 8 MiB of its own."""
+    folder = machine.work / "out"
+    folder.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m,mode=700", "tmpfs", folder],
+                      capture_output=True).returncode:
+        pytest.skip("mount is not permitted")
+    yield folder
+    subprocess.run(["umount", "-l", folder], check=True)
+
+
+def test_files_at_the_top_of_a_volume_are_kept_outside_it(machine, volume):
+    attempt(machine, "first", "raise", *RUN)
+    attempt(machine, "second", "finish", *RUN)
+    assert sorted(path.name for path in volume.iterdir()) == ["early", "late"]
+    assert kept(machine) == [("early", "first"), ("late", "first")]
+
+
+def test_run_stops_if_the_disk_cannot_hold_both_versions(machine, volume):
+    (volume / "run").mkdir()
+    (machine.work / "train.py").write_text(SCRIPT.replace("out/", "out/run/"))
+    word = "x" * (3 << 20)
+    attempt(machine, word, "raise", *RUN)
+    stopped = attempt(machine, "second", "raise", *RUN).err
+    assert "FileNotKept" in stopped and "out/run/early" in stopped
+    assert (volume / "run/early").read_text() == word

@@ -122,6 +122,7 @@ def test_a_run_without_a_savepoint_returns_its_files_once(rent):
     assert done.out == "" and has_notice(done.err, "result-returned"), done.err
     assert tree(machine.work) == files
     assert machine(*RUN).out == "trained\n"
+    assert tree(machine.work)[".after-savepoint/out/model.txt.after-savepoint"] == files["out/model.txt"]
 
 
 def test_table_of_runs_says_how_to_get_the_files(rent):
