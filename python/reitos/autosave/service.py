@@ -169,7 +169,7 @@ class Autosaver:
         resumable_calls.follow = _follow_call
         ranks.follow_groups(self._add_step_hook)
         files = WrittenFiles(link.path, host.timer, notices)
-        self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
+        self._file_recorder = cells.watch.files = FileRecorder(files)
         recorder = Recorder(self._file_recorder.activity, files.data, host.is_script)
         recorder.install()
         recorder.lookups.written.subscribe(lambda path, cause: file_guard.note_state_file(_active, path, cause))

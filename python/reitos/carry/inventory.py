@@ -9,7 +9,7 @@ from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.carry.origin import Marks, Origin
 from reitos.carry.path_rules import PathRules
-from reitos.carry.selection import Search
+from reitos.carry.selection import RunFiles
 from reitos.demand import file_search
 from reitos.state.common.restored import abridged
 from reitos.wording import stored_reasons
@@ -32,7 +32,7 @@ class Inventory:
         self._files = files
         self.origin = Origin.of_this_process(start_folder)
         self.rules = PathRules(start_folder, files.data)
-        self.search = Search(self.rules)
+        self.written = RunFiles(self.rules, files.follow())
         self.present: set[str] = set()  # the run's paths, when they were last seen
         self.removed: list[str] = []  # the paths that have vanished since, the most recent last
         self.lost: Reasons = {}  # what has not arrived from earlier machines

@@ -118,7 +118,7 @@ class Receiver:
                 self._arrive(manifest, items, left, image, tell)
 
         paths = [item.path for item in items]
-        inventory.search.known.update(filter(inventory.rules.is_carried, [*paths, *left]))
+        inventory.written.known.update(filter(inventory.rules.is_carried, [*paths, *left]))
         inventory.present = set(filter(os.path.lexists, paths))
 
     def receive_result(self, manifest: Manifest, image: Sequence[int], tell: Tell) -> Reasons:

@@ -1,36 +1,34 @@
 """Finds the files that the run has written, and chooses those that fit the limit of moves between nodes.
 
-Linux does not record which process wrote a file. One counts if it changed during a cell, and lies below the
-working directory or a path that the code has opened or named. It then counts for as long as it exists.
-The search is bounded, and follows only a cell that may have written something.
+A path counts once it is in the list of written paths, or open for writing, and then for as long as it exists.
 """
 
 from __future__ import annotations
 
 import collections
-import contextlib
 import ctypes
+import functools
 import glob
+import itertools
 import os
 import re
 import stat
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
-from reitos.autosave.files.activity import Files, Periods
+from reitos.autosave.files.activity import Files
+from reitos.autosave.files.written_paths import PathReader
 from reitos.carry.path_rules import PathRules, is_mapped_data
 from reitos.demand import file_search
-from reitos.demand.local_files import FILES_MAX, SCANNED_MAX
+from reitos.demand.local_files import FILES_MAX
 from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS
 
-PLACE_ENTRIES_MAX = 2 * FILES_MAX  # that are searched below one place
-PLACES_MAX = 2000
 SMALL_BYTES = 16 << 20
 # A folder of more and smaller entries than these is a data set.
 MANY_ENTRIES = 50
 DATA_ENTRY_BYTES = 4 << 20
-NOT_SEARCHED = "too many files to search"
+NOT_OBSERVED = "what an unobserved program may have written"
 FOLDER_MARKS = *OUR_FOLDER_MARKS, "conda-meta"
 SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s [^/\n]*(/.*)", re.MULTILINE)
 MS_SYNC = 4
@@ -54,76 +52,50 @@ def _flush_mappings(paths: set[str]) -> None:
             ctypes.CDLL(None).msync(ctypes.c_void_p(int(start, 16)), ctypes.c_size_t(length), MS_SYNC)
 
 
-class Search:
-    """Finds the run's files. `known` has the paths that count, whether or not they fit."""
+def _is_marked(folder: str) -> bool:
+    """Returns whether it is a mirror, a data folder or an environment."""
+    if folder.endswith("/mirror") and glob.glob("*.manifest", root_dir=folder):
+        return True
+    return any(os.path.exists(f"{folder}/{mark}") for mark in FOLDER_MARKS)
 
-    def __init__(self, rules: PathRules) -> None:
+
+class RunFiles:
+    """Follows the run's files. `known` has the paths that count, whether or not they fit."""
+
+    def __init__(self, rules: PathRules, news: PathReader) -> None:
         self._rules = rules
+        self._news = news
         self.known: set[str] = set()
-        self.unread: set[str] = set()  # places that are too large to search
-        self._places: dict[str, None] = {}  # the most recent last
-        self.cell_times = Periods()  # of the running cell, and those that may have written since the last run()
 
     @property
-    def is_due(self) -> bool:
-        return self.cell_times.is_open or self.cell_times.has_closed()
+    def is_complete(self) -> bool:
+        return self._news.is_complete
 
-    def add_places(self, paths: Iterable[str], patterns: Iterable[str] = ()) -> None:
-        for path in file_search.existing(paths, patterns, lambda path: not self._rules.is_shared(path)):
-            self._places.pop(path, None)
-            self._places[path] = None
-        self._places = dict.fromkeys(list(self._places)[-PLACES_MAX:])
-
-    def _is_from_cell(self, status: os.stat_result) -> bool:
-        if status.st_uid != os.geteuid():
-            return False
-        return self.cell_times.contain(status.st_ctime_ns)
-
-    def _may_enter(self, folder: str) -> bool:
-        if not self._rules.is_carried(folder):
-            return False
-        if folder.endswith("/mirror") and glob.glob("*.manifest", root_dir=folder):
-            return False
-        return folder == os.getcwd() or not any(os.path.exists(f"{folder}/{mark}") for mark in FOLDER_MARKS)
-
-    def _is_wanted(self, path: str, status: os.stat_result) -> bool:
-        if not self._is_from_cell(status):
+    def _is_wanted(self, path: str) -> bool:
+        if path in self.known or self._rules.is_shared(path):
             return False
         return self._rules.may_travel(path) or self._rules.is_credential(path)  # the second is named
 
-    def run(self, folders: set[str], writing: set[str]) -> None:
-        """Adds to `known` what the cells have changed, and the open files in `writing`.
+    def update(self, folders: set[str], writing: set[str]) -> None:
+        """Adds to `known` what has been written since the last call, and the open files in `writing`.
 
-        `folders` are the working directories, which are searched but are not themselves the run's.
+        `folders` are the working directories, which are not themselves the run's.
         """
-        self.unread = set()
-        searched: set[str] = set()
-        entries_left = SCANNED_MAX
-        for place in *sorted(folders), *sorted(self._places.keys() - folders):
-            if place in searched or self._rules.is_shared(place):
-                continue
-            limit = min(entries_left, PLACE_ENTRIES_MAX)
-            found, is_complete = file_search.walk(place, True, self._may_enter, limit)
-            entries_left -= len(found)
-            if is_complete:
-                searched.update(found)
-            elif os.access(place, os.W_OK):
-                self.unread.add(place)
-            self.known.update(path for path in found.keys() - self.known - folders
-                              if self._is_wanted(path, found[path]))
+        written = self._news.take()
+        if written:
+            self._rules.read_environment()
+        is_marked = functools.cache(_is_marked)
+        for path in file_search.outputs(written, self._is_wanted) - folders:
+            upwards = itertools.takewhile(lambda each: each not in folders, [path, *file_search.parents(path)])
+            if not any(map(is_marked, upwards)):
+                self.known.add(path)
         self.known.update(path for path in _mapped_data() | writing if self._rules.is_carried(path))
-        self.cell_times.forget_closed()
 
     def survey(self) -> Files:
         """Returns the status of each known path, and forgets those that are gone."""
-        files: Files = {}
         if self.known:
             _flush_mappings(self.known)
-        for path in self.known:
-            with contextlib.suppress(OSError):  # it has been removed
-                files[path] = os.lstat(path)
-        kinds = stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK
-        files = {path: status for path, status in files.items() if stat.S_IFMT(status.st_mode) in kinds}
+        files = file_search.statuses(self.known)
         self.known = set(files)
         return files
 

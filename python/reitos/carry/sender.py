@@ -24,7 +24,7 @@ from reitos.carry.inventory import Inventory, Reasons, describe
 from reitos.carry.manifest import FILE, FOLDER, LINK, Item, Manifest
 from reitos.carry.origin import identify_machine
 from reitos.carry.requirements import Requirements
-from reitos.carry.selection import NOT_SEARCHED, Choice
+from reitos.carry.selection import NOT_OBSERVED, Choice
 from reitos.carry.size_limit import SizeLimit
 from reitos.carry.variables import Variables
 from reitos.state.common.notices import Notices
@@ -76,7 +76,7 @@ class Sender:
     def update(self, folders: set[str], descriptors: dict[int, str], packages: Requirements) -> None:
         """Sets the variables. `folders` are the working directories, and `descriptors` the writable ones."""
         writing = set(descriptors.values())
-        files = self._inventory.search.survey()
+        files = self._inventory.written.survey()
         basis = self._basis_of_choice(files)
         items = self.variables.manifest.items
         if basis != self._basis:
@@ -96,7 +96,7 @@ class Sender:
         """Returns a value that changes whenever the files have to be chosen again."""
         identities = {path: contents.identify(status) for path, status in files.items()}
         outcomes = [source.outcome for source in self._sources.values()]
-        return identities, outcomes, self._inventory.search.unread, self.limit.bytes_max
+        return identities, outcomes, self._inventory.written.is_complete, self.limit.bytes_max
 
     def _choose(self, files: Files, writing: set[str], folders: set[str]) -> tuple[list[Item], Reasons]:
         """Returns what the next version has, and what it lacks."""
@@ -106,7 +106,7 @@ class Sender:
         self._renew_sources(choice.chosen, secret)
         items = [_make_item(path, status) for path, status in sorted(choice.chosen.items())]
 
-        left = dict.fromkeys(self._inventory.search.unread, NOT_SEARCHED)
+        left = {} if self._inventory.written.is_complete else {self._inventory.origin.folder: NOT_OBSERVED}
         left |= {path: why for path, why in self.withheld.items() if path in files}
         left |= dict.fromkeys(secret, contents.PROBLEMS[contents.SECRET])
         left |= dict.fromkeys(choice.left, self.limit.reason())

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from reitos.autosave.files import events, named_files
+from reitos.autosave.files import events
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.carry import requirements
@@ -46,13 +46,12 @@ class Carrier:
         self.repeats = Repeats()
         self.describe_inputs: Callable[[], dict[str, Any]] = dict  # for Manifest.inputs
         self.inputs_loaded: Event[[dict[str, Any]]] = Event()  # those of a version that the run continues from
-        self._host = host
         self._cells = cells
         self._notices = notices
         self._recovery = recovery
         self._files = files
         assert cells.watch.files is not None
-        self._activity: FileActivity = cells.watch.files.activity
+        activity: FileActivity = cells.watch.files.activity
         self._own_files = events.open_for_writing()
 
         start = os.path.realpath(moved_folder.start_folder() or mark.script_folder or os.curdir)
@@ -62,8 +61,7 @@ class Carrier:
 
         files.is_mirrored = True
         recovery.before_load.subscribe(self._on_load)
-        self._activity.began.subscribe(self._on_cell_start)
-        self._activity.ended.subscribe(self._on_cell_end)
+        activity.ended.subscribe(lambda: self.repeats.on_cell_end(cells.source, activity.started_ns))
         queue.failed.subscribe(self._on_failure)
         queue.became_durable.subscribe(self._on_durable)
 
@@ -88,29 +86,6 @@ class Carrier:
     def brought(self) -> dict[str, list[int]]:
         """The size and time of each file that has arrived from another machine. Folders have an empty list."""
         return self._receiver.brought
-
-    # ---- following cells ----
-
-    def _on_cell_start(self, time_ns: int) -> None:
-        self._inventory.search.cell_times.open(time_ns)
-        self.repeats.on_cell_start(time_ns)
-
-    def _on_cell_end(self) -> None:
-        """Keeps the cell's times and places, because another cell may start before the next save."""
-        may_have_written = self._activity.may_have_written()
-        self._inventory.search.cell_times.close(keep=may_have_written)
-        self.repeats.on_cell_end(self._cells.source)
-        if may_have_written and self.sends_files:
-            try:
-                self._add_places()
-            except OSError:  # the working directory is gone
-                self._notices.log_error("cannot follow the files of a cell")
-
-    def _add_places(self) -> None:
-        """Extends the search to the paths that the running or last cell has written or mentioned."""
-        self.rules.read_environment()
-        paths = [*self._activity.places(self._host.namespace), *self._files.recent_paths()]
-        self._inventory.search.add_places(paths, named_files.patterns_in(self._cells.source))
 
     # ---- saving ----
 
@@ -138,11 +113,8 @@ class Carrier:
 
         folders = {self.origin.folder, os.getcwd()}
         descriptors = dict(events.writable_descriptors())
-        search = self._inventory.search
-        if search.is_due:
-            self._add_places()
-            search.run(folders, writing=set(descriptors.values()))
-            search.known -= {*self._own_files, *self._files.ignored}
+        self._inventory.written.update(folders, writing=set(descriptors.values()))
+        self._inventory.written.known -= {*self._own_files, *self._files.ignored}
         sender.update(folders, descriptors, packages)
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
@@ -163,6 +135,7 @@ class Carrier:
             with self._files.unobserved():
                 self._receiver.receive(manifest, image, self._tell)
                 self._sender.forget_choice()
+                self._files.observer.tell_parent(self._inventory.written.known)
                 self.inputs_loaded.emit(manifest.inputs)
         except Exception as error:
             self._notices.log_error("cannot put back the files of a version")
@@ -179,13 +152,9 @@ class Carrier:
 
     # ---- the result of a finished run (reitos.script.results) ----
 
-    def include_changes_since(self, time_ns: int) -> None:
-        """Counts what has changed since then as the running script's, although it started later."""
-        self._inventory.search.cell_times.open(time_ns)
-
     def finish(self, paths: Iterable[str] = (), withheld: Reasons | None = None) -> None:
         """Captures the run's files and `paths`. `withheld` maps those that must stay behind to the reason."""
-        self._inventory.search.known.update(paths)
+        self._inventory.written.known.update(paths)
         self._sender.withheld = withheld or {}
         self._sender.forget_choice()
         self.capture()

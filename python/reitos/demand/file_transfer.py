@@ -112,13 +112,11 @@ class FileTransfer:
         self.copies = os.path.join(folder, "root")
         self.entries: dict[str, Entry] = {}
         self.left: dict[str, str] = {}  # what was not packed -> its host
-        self.named: set[str] = set()  # the files and folders that the notebook refers to; for the caller
         self._occupants: dict[str, Version | None] = {}  # this host's files that were in the way
         self._stored = self._dump()
 
     def _dump(self) -> str:
-        return json.dumps({"entries": self.entries, "left": self.left, "named": sorted(self.named)},
-                          default=vars)
+        return json.dumps({"entries": self.entries, "left": self.left}, default=vars)
 
     def load(self) -> None:
         with contextlib.suppress(FileNotFoundError):
@@ -127,7 +125,6 @@ class FileTransfer:
             manifest = json.loads(self._stored)
             self.entries = {path: Entry(**entry) for path, entry in manifest["entries"].items()}
             self.left = dict(manifest["left"])
-            self.named = set(manifest.get("named", ()))
         except (KeyError, TypeError, AttributeError, ValueError) as error:
             raise ValueError(f"{self._manifest} is damaged") from error
 

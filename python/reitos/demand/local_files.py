@@ -7,21 +7,22 @@ A file or folder that exceeds the limit, or cannot be copied, stays as a whole. 
 job, which may take its disk with it, it is also named at once, and keeps the kernel there for as long as the
 job may run. Nothing here fails a cell.
 
-Linux does not record which process wrote a file. A change counts as the kernel's own if it happened during a
-cell, at or below a path that the notebook refers to. Other changes travel too, but may be another job's.
+The files are those of the list of written paths. If a job's list is incomplete, a notice says so. The server
+adds what the notebook names, since those may be its inputs. Only a change at a written path counts as the
+kernel's own, so that a move does not replace or delete another job's file.
 """
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import shutil
 from pathlib import Path
 from typing import Any
 
-from reitos.autosave.files import file_clock, named_files
-from reitos.autosave.files.activity import FileActivity, Files, Periods
+from reitos.autosave.files import events, file_clock, named_files
+from reitos.autosave.files.activity import Files
+from reitos.autosave.files.written_paths import PathReader
 from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
 from reitos.demand.file_transfer import FileTransfer
@@ -47,6 +48,15 @@ def _size(files: Files) -> int:
     return sum(status.st_size for status in files.values())
 
 
+def _group(files: Files) -> dict[str, Files]:
+    """Returns the files by the outermost one of them that is at or above each."""
+    groups: dict[str, Files] = {}
+    for path, status in files.items():
+        above = [folder for folder in file_search.parents(path) if folder in files]
+        groups.setdefault(above[-1] if above else path, {})[path] = status
+    return groups
+
+
 class LocalFiles:
     """Packs and unpacks the files of one kernel, on the main thread.
 
@@ -61,28 +71,24 @@ class LocalFiles:
         self._watch = watch
         self._notices = notices
         assert watch.files is not None
-        self._activity: FileActivity = watch.files.activity
+        self._news: PathReader = watch.files.files.follow()
         self._mounts = Mounts(folder, [settings.get("root", folder), os.getcwd()])
-        self._owns_disk = settings.get("private_disks", False)  # as a pod does
         self._host = f"{os.uname().nodename}:{data}"
         self._folder = Path(folder, "files", os.environ["REITOS_KERNEL_ID"])
         self._transfer = FileTransfer(str(self._folder), self._host, not in_job)
         self._since_ns = file_clock.now()
-        self._scanned_ns = self._since_ns  # when the last search for unnamed files started
-        self._places: set[str] = set()  # files and folders to search
-        self._unnamed: set[str] = set()  # likewise, but possibly another program's
+        self._written: set[str] = set()  # by this kernel, on this host's disk
+        self._brought: set[str] = set()
         self._patterns: dict[str, list[str]] = {}  # by the source of a cell
         self._reported = ""
-        self._unread: set[str] = set()  # folders that are too large to search
-        self._has_named_unread = False
-        self._cell_times = Periods()
+        self._has_named_unobserved = False
 
     def unpack(self) -> None:
         """Puts the packed files in place. Raises OSError or ValueError if the manifest is unusable."""
         transfer = self._transfer
         transfer.load()
         self._unpack(transfer)
-        self._places.update(filter(self._is_wanted, file_search.outermost({*transfer.entries, *transfer.left})))
+        self._brought.update(filter(self._is_wanted, transfer.entries))
         left = [path for path, host in transfer.left.items() if host != self._host and self._is_wanted(path)]
         if left:
             self._notices.tell(message("job-files-left", files=abridged(left)), True)
@@ -117,25 +123,22 @@ class LocalFiles:
                 shutil.rmtree(claimed)
 
     def on_cell_start(self, info: object = None) -> None:
-        if not self._cell_times.is_open:  # cells can nest
-            self._cell_times.open(file_clock.now())
+        """Takes the files that restored variables hold open as written, since no cell opens those."""
+        if self._brought:
+            self._written |= self._brought & events.open_for_writing()
 
     def on_cell_end(self, result: object = None) -> None:
-        self._cell_times.close()
         if self._in_job:
             self.pack_and_report()
-        else:
-            self._add_named(file_search.existing(self._activity.written_paths(), (), self._is_wanted))
 
     def pack_and_report(self) -> None:
         problem = self._pack()
         if problem and problem != self._reported and self._in_job:
             self._notices.show(message("job-files-at-risk", files=problem), True)
         self._reported = problem
-        if self._unread and self._in_job and not self._has_named_unread:
-            self._has_named_unread = True
-            folders = abridged(file_search.outermost(self._unread))
-            self._notices.show(message("job-files-not-searched", folders=folders), True)
+        if self._in_job and not self._news.is_complete and not self._has_named_unobserved:
+            self._has_named_unobserved = True
+            self._notices.show(message("job-files-not-observed"), True)
 
     def before_exit(self) -> list[str]:
         """Packs the files between cells. Returns reasons to stay."""
@@ -148,83 +151,43 @@ class LocalFiles:
         is_safe = self._mounts.server_sees if self._in_job else self._mounts.is_shared
         return not is_safe(path) and not is_below(path, self._data)
 
-    def _add_named(self, paths: set[str]) -> None:
-        self._places |= paths
-        self._transfer.named |= paths
-
-    def _is_own(self, path: str) -> bool:
-        """Returns whether the last change at `path`, which may be its removal, counts as the kernel's."""
-        upwards = [path, *map(str, Path(path).parents)]
-        if not self._owns_disk and self._transfer.named.isdisjoint(upwards):
-            return False
-        changed_ns = os.lstat(next(filter(os.path.lexists, upwards))).st_ctime_ns
-        return self._cell_times.contain(changed_ns)
-
-    def _find_places(self) -> list[str]:
-        """Updates the files and folders to search, and returns the outermost ones."""
+    def _find_inputs(self) -> Files:
+        """Returns the server's files at or below the paths that the notebook names, which a job may need."""
         sources = [*self._shell.history_manager.input_hist_raw, getattr(self._watch.info, "raw_cell", "")]
         for source in set(sources) - self._patterns.keys():
             self._patterns[source] = named_files.patterns_in(source)
-        paths = [os.readlink("/proc/self/cwd"), *self._activity.places(self._shell.user_ns)]
-        self._places = set(filter(os.path.lexists, self._places))
-        self._transfer.named &= {*self._places, *self._transfer.entries}
-        self._add_named(file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted))
-        if self._in_job or self._owns_disk:
-            self._unnamed = set(filter(os.path.lexists, self._unnamed)) | self._find_unnamed()
-        return file_search.outermost(self._places | self._unnamed)
+        paths = [os.readlink("/proc/self/cwd"), *named_files.paths_in_variables(self._shell.user_ns),
+                 *self._transfer.left]
+        found: Files = {}
+        named = file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted)
+        for place in file_search.outermost(named):
+            # An earlier kernel may have downloaded what this one found in a temporary folder.
+            takes_old = place in self._transfer.left or file_search.is_temporary(place)
+            for path, status in file_search.walk(place, self._is_wanted, SCANNED_MAX).items():
+                if takes_old or status.st_ctime_ns >= self._since_ns:
+                    found[path] = status
+        return found
 
-    def _find_unnamed(self) -> set[str]:
-        """Returns what has appeared since the last call, as after `!cd /tmp && wget URL`."""
-        home = os.path.realpath(os.path.expanduser("~"))
-        roots = *file_search.temporary_folders(), *self._mounts.points(), home
-        known = self._places | self._unnamed
-        now_ns = file_clock.now()
-        changed, unread = file_search.changed_since(self._scanned_ns, roots, known, self._is_wanted)
-        self._unread |= unread
-        found = file_search.existing(changed, (), self._is_wanted) - known
-        self._scanned_ns = now_ns
-        if not found:
-            return set()
-        return found - self._of_other_kernels()
-
-    def _of_other_kernels(self) -> set[str]:
-        paths: set[str] = set()
-        for folder in set(self._folder.parent.glob("*")) - {self._folder}:
-            other = FileTransfer(str(folder), self._host, not self._in_job)
-            with contextlib.suppress(OSError, ValueError):  # at worst, both kernels carry a file
-                other.load()
-            hosts = other.left | {path: entry.host for path, entry in other.entries.items()
-                                  if entry.version is not None}
-            paths.update(path for path, host in hosts.items() if host == self._host or not self._in_job)
-        return paths
-
-    def _search(self, place: str) -> Files:
-        """Returns the files at or below `place` that should travel."""
-        takes_old = place in self._transfer.left
-        if not self._in_job and file_search.is_temporary(place):
-            takes_old = True  # an earlier kernel may have downloaded what this one found in place
-        found, is_complete = file_search.walk(place, place in self._places, self._is_wanted, SCANNED_MAX)
-        user = os.geteuid()
-        if not is_complete and os.access(place, os.W_OK):
-            self._unread.add(place)
-        owned = {path: status for path, status in found.items() if status.st_uid == user}
-        if takes_old:
-            return owned
-        return {path: status for path, status in owned.items()
-                if status.st_ctime_ns >= self._since_ns or path in self._transfer.entries}
+    def _find_files(self) -> Files:
+        """Returns the files that should travel."""
+        self._written |= file_search.outputs(self._news.take(), self._is_wanted)
+        found = file_search.statuses(self._written | self._brought)
+        self._written &= {*found, *self._transfer.entries}
+        if not self._in_job:
+            found |= self._find_inputs()
+        return {path: status for path, status in found.items() if status.st_uid == os.geteuid()}
 
     def _pack(self) -> str:
         """Packs what fits, and returns a description of what stays."""
         try:
-            chosen, left = self._choose({place: self._search(place) for place in self._find_places()})
-            if not self._owns_disk:  # named once: the data of the user's other jobs must not keep this one
-                self._unnamed.difference_update(left)
-            problems = dict.fromkeys(left, TOO_LARGE) | self._transfer.pack(chosen, left, self._is_own)
+            chosen, left = self._choose(_group(self._find_files()))
+            failures = self._transfer.pack(chosen, left, lambda path: path in self._written)
+            problems = dict.fromkeys(left, TOO_LARGE) | failures
         except OSError as error:
             self._notices.log_error("cannot pack local files")
             if not self._in_job:
                 raise
-            problems = dict.fromkeys(self._places | self._unnamed, str(error))
+            problems = dict.fromkeys(filter(os.path.lexists, self._written), str(error))
         return _describe(problems) if problems else ""
 
     @staticmethod

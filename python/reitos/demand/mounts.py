@@ -55,9 +55,6 @@ class Mounts:
         self._shared = [(folder, mount_of(folder, self._own)) for folder in (cluster_folder, *shared)
                         if folder != os.sep]
 
-    def points(self) -> set[str]:
-        return {mount.point for mount in self._own}
-
     def is_shared(self, path: str) -> bool:
         mount = mount_of(path, self._own)
         if mount is not None and NETWORK_TYPES.fullmatch(mount.kind):

@@ -80,7 +80,9 @@ class OnServer:
                  changes: Changes, cells: CellTracker, notices: Notices) -> None:
         self._host, self._suspension, self._gpu, self._output = host, suspension, gpu, output
         self._changes, self._notices = changes, notices
-        self._effects, self._pid = SideEffects(cells.watch), os.getpid()
+        assert cells.watch.files is not None
+        self._effects = SideEffects(cells.watch, cells.watch.files.files.follow())
+        self._pid = os.getpid()
         self._gpu_cells: set[str] = set()  # sources that needed the GPU when it was too late to move
         # Of the running cell:
         self._cell: RunningCell | None = None

@@ -56,6 +56,7 @@ FILE_SPELLINGS = {
     "file-credential": "may hold a credential",
     "file-vanished": "no longer on this disk",
     "file-not-searched": "too many files to search",
+    "file-not-observed": "what an unobserved program may have written",
     "file-mirroring-off": "REITOS_MIRROR_FILES was off",
     "file-over-limit": "over the limit of 1 GiB in 10,000 files",
     "file-no-space": "over the free space, quota or space budget",

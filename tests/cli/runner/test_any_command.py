@@ -134,6 +134,21 @@ def test_finished_steps_are_skipped_unless_that_could_change_the_result(cli, is_
     assert not list(cli.work.glob("*.resume*"))
 
 
+def test_a_steps_outputs_are_what_it_has_written(cli):
+    step = """import atexit, ctypes, os, autosave_cues
+print('ran')
+ctypes.CDLL(None).creat(os.fsencode('../' + 'evitan'[::-1]), 0o600)
+atexit.register(lambda: open('etal'[::-1], 'w').close())
+for number in range(2):
+    autosave_cues.save_now()
+"""
+    write(cli, {"step.py": step, "job.sh": "python step.py; false"})
+    assert cli(*RUN, "sh", "job.sh", rc=1).out == "ran\n"
+    for output in cli.home / "native", cli.work / "late":
+        output.unlink()
+        assert f"{output.name} has changed" in cli(*RUN, "sh", "job.sh", rc=1).err
+
+
 def test_unseen_changes_of_inputs_run_a_step_again(cli):
     write(cli, {"data/a": "", "rate": "1", "job.sh": "python first.py data\nfalse",
                 "first.py": f"""import os, time

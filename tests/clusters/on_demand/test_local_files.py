@@ -13,6 +13,7 @@ import pytest
 from cli import REPO
 from on_demand import Facility
 from slurm_server import GPU, wait_for_notice
+from static_writer import build_static_writer
 from waiting import DEADLINE, wait_until
 
 FileTransfer = runpy.run_path(str(REPO / "python/reitos/demand/file_transfer.py"))["FileTransfer"]
@@ -82,6 +83,7 @@ def test_a_file_whose_path_only_a_child_process_knows_leaves_the_job(facility):
     (facility.slurm / "env.json").write_text(json.dumps(job_env))
     nb = facility.serve("--idle", "2s").open()
     assert f"Only this job's disk has {local}/huge" in nb.shown(nb.run(GPU + "!sh train.sh", timeout=DEADLINE))
+    nb.run(f"!rm {local}/huge")
     wait_until(lambda: not facility.jobs(), "the job to end")
     nb.run("pass")
     assert os.listdir(local) == ["model"] and (local / "model").read_text() == "trained\n"
@@ -103,19 +105,11 @@ def test_files_that_a_child_process_writes_to_scratch_space_leave_the_job(facili
 
 
 @pytest.mark.extended
-def test_the_search_skips_other_jobs_and_names_what_it_cannot_read(facility):
+def test_a_program_that_cannot_be_observed_is_named(facility):
     local = facility.folder("local")
-    sbatch = facility.slurm / "sbatch"
-    sbatch.write_text(sbatch.read_text().replace(
-        "&& exec", f"&& mkdir {local}/images && (cd {local}/images; seq 20001 | xargs touch) && exec"))
-    (facility.home / "train.sh").write_text(
-        f"cd {local}; mkdir job-73001 job-73002; touch job-73001/model job-73002/model")
     nb = facility.serve("--idle", "2s").open()
-    result = nb.run(GPU + "%env SLURM_JOB_ID=73002\n!sh train.sh", timeout=DEADLINE)
-    assert f"New files in {local}/images may be lost" in nb.shown(result)
-    wait_until(lambda: not facility.jobs(), "the job to end")
-    nb.run("pass")
-    assert list(local.glob("*/*")) == [local / "job-73002/model"]
+    result = nb.run(f"{GPU}!{build_static_writer(facility.home)} {local}/model", timeout=DEADLINE)
+    assert "REITOS cannot see which files" in nb.shown(result)
 
 
 def wait_for_later_time_stamps(folder):
@@ -144,7 +138,7 @@ def test_other_jobs_keep_their_files_even_in_a_folder_that_the_notebook_names(fa
     wait_for_notice(nb, "cannot end.*huge")
     nb.run(f"os.remove('{local}/huge')")
     wait_until(lambda: not facility.jobs(), "the job to end")
-    assert "Not replaced" in nb.shown(nb.run("pass"))
+    nb.run("pass")
     files = {str(path.relative_to(local)): path.read_text() for path in local.rglob("*") if path.is_file()}
     assert files == dict.fromkeys(names, "fold 1") | {"runs/own": "1\n"}
 

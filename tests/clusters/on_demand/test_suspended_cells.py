@@ -98,7 +98,7 @@ def test_no_job_is_submitted_if_moving_would_repeat_or_lose_something(facility):
     nb = open_notebook(facility)
     native = "c = ctypes.CDLL(None); fd = c.creat(b'native', 0o600); c.write(fd, b'x', 1); c.close(fd)"
     for effect, reason in (("note('x')", "/effects"), ("os.system('true')", "started true"),
-                           (native, "written to a file")):
+                           (native, "/native")):
         nb.run(f"def work():\n    {effect}\n    use_gpu()")
         error = nb.run(f"work()  # {reason}", "error").reply["evalue"]
         assert reason in error and "%%reitos gpu=1" in error
@@ -107,7 +107,7 @@ def test_no_job_is_submitted_if_moving_would_repeat_or_lose_something(facility):
         assert "listening socket" in nb.run(cell, "error").reply["evalue"]
     assert not facility.jobs() and (facility.home / "effects").read_text() == "x"
     nb.run("s.close(); del s")
-    nb.run("work()  # written to a file")  # it is now known to need the GPU
+    nb.run("work()  # /native")  # it is now known to need the GPU
     assert nb.text("print(job())") == "1"
 
 

@@ -113,12 +113,9 @@ WAITS_WITHOUT_WRITING = """
 def wait():
     from os.path import isdir
     from reitos.kernel.current import keeper
-    activity = keeper.file_activity
-    before = activity._count_writes()
     while not isdir(FLAG):
         time.sleep(0.01)
-    # A status has hundreds of bytes. Linux may be halfway through counting a wake-up of ZeroMQ.
-    print(abs(activity._count_writes() - before) < 100, activity.written_paths())
+    print([path for path in keeper.files.written_paths() if not path.startswith(keeper.files.data)])
 wait()
 """
 
@@ -130,4 +127,4 @@ def test_status_does_not_count_as_a_write_of_the_cell(nb, cue_daemon, tmp_path):
     request = nb.c.execute_async(WAITS_WITHOUT_WRITING.replace("FLAG", repr(str(flag))))
     await_status(Path(cue_daemon.data), lambda each: each["execution"] not in earlier, kernel=nb.kid)
     flag.mkdir()
-    assert nb.collect(request).text == "True []\n"
+    assert nb.collect(request).text == "[]\n"

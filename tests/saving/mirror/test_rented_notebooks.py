@@ -13,6 +13,7 @@ from long_cells import CUES, install_cues
 from mirrored_home import Opened, attempt, container_layer, flush
 from plain_kernel import LOAD, Machine
 from rented_machine import tree
+from static_writer import build_static_writer
 from waiting import DEADLINE, wait_for_file_clock, wait_until
 
 from daemon import Daemon
@@ -106,6 +107,22 @@ def test_files_follow_the_version_and_then_the_savepoint(rent):
     third.calm()
     third.run("os.kill(os.getpid(), 9)", "error")
     assert third.text("print(step)") == "5" and "out/data.txt" not in files_of(third.d)
+
+
+def test_files_of_a_protected_child_travel_and_another_writers_do_not(rent, tmp_path):
+    nb = Notebook(rent())
+    root = Path(nb.d.root)
+    (root / "child.py").write_text("import os\nos.mkdir('new')\nopen('new/model', 'w').write('trained')\n"
+                                   "os.rename('new', 'out')\nwhile not os.path.exists('note'): pass")
+    request = nb.c.execute_async("!python child.py")
+    wait_until((root / "out").exists, "the child's output")
+    (root / "note").touch()
+    nb.collect(request)
+    nb.run(f"!{build_static_writer(tmp_path)} unseen")
+    nb.calm()
+    second = Opened(rent())
+    assert "what an unobserved program may have written" in second.shown(second.run("pass"))
+    assert files_of(second.d) == {"out": False, "out/model": b"trained"}
 
 
 def test_writes_through_a_memory_map_and_below_a_later_mount(rent):

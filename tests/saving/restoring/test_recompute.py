@@ -183,7 +183,7 @@ def test_cost_of_an_empty_cell(nb):
             "def trace(frame, event, arg): events.append(event); return trace\n"
             "def watch(): sys.settrace(trace); w.begin(w.info); w.end(None); sys.settrace(None)\n"
             "def count(): events.clear(); watch(); return len(events)\n"
-            "print(min(count() for _ in range(3)))"))  # the write counter reads again if a thread interferes
+            "print(min(count() for _ in range(3)))"))
 
     few, many = count_lines(10), count_lines(3000)
     assert 0 < few < 400  # the fixed part captures generators and options

@@ -3,6 +3,8 @@
 import pytest
 from daemon import VENV, Daemon
 from live_notebook import Notebook
+from static_writer import build_static_writer
+from waiting import wait_until
 
 # The C library's own calls raise no audit events.
 NATIVE = """import ctypes, threading
@@ -58,32 +60,24 @@ def test_native_writes_are_named_and_not_advised(nb, tmp_path, code):
         assert f"They wrote, created or removed: {tmp_path}/work/output" in said
 
 
-def test_write_in_the_first_tick_of_a_cell_is_seen(nb):
-    """The write counter misses an empty file, and its time stamp lags behind the clock."""
-    missed = nb.text("""from reitos.autosave.files.cell_record import FileRecorder
-def is_missed(path):
-    recorder = FileRecorder(get_ipython(), '/data')
-    __import__('time').sleep(0.002)
-    recorder.begin({}); os.mknod(path); recorder.end()
-    return os.path.abspath(path) not in recorder.record([path]).get('written', [])
-print(sum(is_missed(f'early{number}') for number in range(50)))""")
-    assert missed == "0"
+def test_write_through_an_earlier_descriptor_is_named(nb, tmp_path):
+    crash_after(nb, f"fd = os.open({COMPUTED}, os.O_WRONLY | os.O_CREAT)", f"g = {LOST}\nos.write(fd, b'row')")
+    assert f"They wrote, created or removed: {tmp_path}/work/output" in nb.text("%reitos recompute g")
 
 
-def test_files_of_the_cell_just_before_are_not_counted(nb):
-    """Both cells fit in one tick of the clock of time stamps. The second one's write has no known file."""
-    counted = nb.text("""from reitos.autosave.files.cell_record import FileRecorder
-recorder = FileRecorder(get_ipython(), '/data')
-def written_by_next(path):
-    recorder.begin({}); native(path, 'w', b'row'); os.mkdir(path + '.d'); recorder.end()
-    recorder.begin({('os.mkdir', path + '.d'): None}); native('/dev/null', 'w', b'row'); recorder.end()
-    return recorder.record([path]).get('written', [])
-print([path for number in range(20) for path in written_by_next(f'late{number}')])""")
-    assert counted == "[]"
+def test_write_outside_the_working_folder_is_named_and_another_writers_is_not(nb, tmp_path):
+    request = nb.c.execute_async(f"g = {LOST}\nnative(os.path.join(os.pardir, {COMPUTED}), 'w', b'row')\n"
+                                 "while len(os.listdir()) < 2: pass")
+    wait_until((tmp_path / "output").exists, "the cell's write")
+    (tmp_path / "work/note").write_text("from an editor")
+    nb.collect(request)
+    nb.settle(2)
+    said = nb.text("%reitos recompute g")
+    assert f"They wrote, created or removed: {tmp_path}/output" in said and "note" not in said
 
 
-def test_write_to_an_unknown_place_is_not_called_harmless(nb):
-    crash_after(nb, f"g = {LOST}\nnative(os.path.join(os.pardir, {COMPUTED}), 'w', b'row')")
+def test_static_program_is_not_called_harmless(nb, tmp_path):
+    crash_after(nb, f"g = {LOST}\nos.system('{build_static_writer(tmp_path)} output')")
     assert "%reitos recompute" not in nb.shown(nb.run("pass"))
     assert "files that were not recorded, in [2]" in nb.text("%reitos recompute g")
 

@@ -9,13 +9,14 @@ import json, os, sqlite3, sys
 from reitos import _state
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.files.inputs.recorder import Recorder
+from reitos.state.common.audit_events import changed_paths
 
 uses = []
 def follow(use, path, state):
     if state is None:  # otherwise native code has made the call, which has no audit event
         uses.append(f"{use.name} {path}")
 
-activity = FileActivity(count_writes=lambda: 0)
+activity = FileActivity()
 recorder = Recorder(activity, "/no/data/folder")
 recorder.install()
 recorder.followers.append(follow)
@@ -28,26 +29,25 @@ for statement in sys.argv[1:]:
     exec(statement)
     _state.effects(None)
     activity.end()
-    results[statement] = [uses, [os.path.relpath(path) for path in activity.written_paths()],
-                          [os.path.relpath(path) for path in activity.read_paths()],
-                          activity.may_have_written()]
+    results[statement] = [uses, [os.path.relpath(path) for path in changed_paths(notes)],
+                          [os.path.relpath(path) for path in activity.read_paths()]]
 print(json.dumps(results))
 """
 
-# statement -> its uses, written paths and read paths, and whether it may have written anything
+# statement -> its uses, written paths and read paths
 EXPECTED = {
-    "open('a', 'w').close()": [["WRITE a"], ["a"], [], True],
-    "open('a', 'a').close()": [["APPEND a"], ["a"], [], True],
-    "open('a').close()": [["READ a"], [], ["a"], False],
-    "open('/dev/null', 'w').close()": [["WRITE /dev/null"], [], [], False],
-    "os.truncate('a', 0)": [["WRITE a"], ["a"], [], True],
-    "os.rename('a', 'b')": [["WRITE a", "WRITE b"], ["b"], [], True],
-    "os.remove('b')": [["WRITE b"], ["b"], [], True],
-    "os.mkdir('c')": [["WRITE c"], ["c"], [], True],
-    "os.rmdir('c')": [["WRITE c"], ["c"], [], True],
-    "os.listdir()": [["LIST ."], [], [], False],
-    "sqlite3.connect('d').close()": [["CONNECT d"], ["d"], [], True],
-    "os.system('true')": [["START true"], [], [], True],
+    "open('a', 'w').close()": [["WRITE a"], ["a"], []],
+    "open('a', 'a').close()": [["APPEND a"], ["a"], []],
+    "open('a').close()": [["READ a"], [], ["a"]],
+    "open('/dev/null', 'w').close()": [["WRITE /dev/null"], [], []],
+    "os.truncate('a', 0)": [["WRITE a"], ["a"], []],
+    "os.rename('a', 'b')": [["WRITE a", "WRITE b"], ["b"], []],
+    "os.remove('b')": [["WRITE b"], ["b"], []],
+    "os.mkdir('c')": [["WRITE c"], ["c"], []],
+    "os.rmdir('c')": [["WRITE c"], ["c"], []],
+    "os.listdir()": [["LIST ."], [], []],
+    "sqlite3.connect('d').close()": [["CONNECT d"], ["d"], []],
+    "os.system('true')": [["START true"], [], []],
 }
 
 

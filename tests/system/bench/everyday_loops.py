@@ -1,4 +1,4 @@
-"""The rows of everyday.py for a script's loop: small files read and written, a growing list, an unchanged tokenizer.
+"""The rows of everyday.py for a script's loop: many small files, a growing list, an unchanged tokenizer.
 
 Run it directly for only these rows. A protected script and a plain one run at the same time, so that both meet
 the same load. Their CPU time covers the loop and its savepoints, but neither the start nor the store's process.

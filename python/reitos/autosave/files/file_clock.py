@@ -16,16 +16,11 @@ def now() -> int:
     return time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
 
 
-def wait_past(time_ns: int) -> None:
-    """Afterwards, now() exceeds the time stamp of every change that was made before `time_ns`."""
-    for _ in range(TICK_POLLS):
-        if now() > time_ns:
-            return
-        time.sleep(TICK_POLL_S)
-
-
 def barrier() -> int:
     """Returns a time that earlier time stamps do not exceed, and later ones do."""
     time_ns = time.time_ns()
-    wait_past(time_ns)
+    for _ in range(TICK_POLLS):
+        if now() > time_ns:
+            break
+        time.sleep(TICK_POLL_S)
     return time_ns

@@ -22,7 +22,6 @@ module_files = files(
   'nodes.py',
   'observer.py',
   'other_writers.py',
-  'reach.py',
   'records.py',
   'removed_paths.py',
   'reopening.py',
@@ -32,9 +31,7 @@ module_files = files(
   'undo_log.py',
   'undo_space.py',
   'undo_steps.py',
-  'unseen_changes.py',
   'without_log.py',
-  'write_counter.py',
   'written_files.py',
   'written_paths.py',
 )

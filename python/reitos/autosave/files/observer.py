@@ -2,17 +2,23 @@
 
 The journal is named after the run's history, so the process that continues a run finds what the last one left
 unread, and children that have outlived a crash go on recording there.
+
+A child that saves a run of its own leaves the journal that it has inherited. It tells that journal's reader
+which paths it has written, through a file beside the journal.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Iterator
+import pathlib
+from collections.abc import Callable, Iterable, Iterator
 
 from reitos import _state
 from reitos.autosave.files import journal
 from reitos.autosave.files.journal import Journal, Keeping, Observed
+
+TOLD = "told"  # in a journal's folder: paths that end with NUL. An empty one stands for unknown paths.
 
 
 class Observer:
@@ -25,6 +31,15 @@ class Observer:
         self.is_loaded = journal.exempt_interpreter()  # false in a kernel that another program has started
         self.journal: Journal | None = None
         self._has_failed = False
+        inherited = os.environ.get(journal.VARIABLE)
+        self._parents = f"{inherited}/{TOLD}" if inherited else ""
+        self._told_bytes = 0  # that have been read
+
+    @property
+    def has_parent(self) -> bool:
+        """False also if the process has restarted in place, and so has inherited its own journal."""
+        is_own = self.journal is not None and os.path.dirname(self._parents) == self.journal.folder
+        return not is_own and os.path.exists(self._parents)
 
     @contextlib.contextmanager
     def _working(self) -> Iterator[None]:
@@ -47,6 +62,8 @@ class Observer:
             journal.remove_abandoned(os.path.dirname(folder))
             opened = Journal(folder, self._data_folder)
             opened.open()
+            pathlib.Path(folder, TOLD).write_bytes(b"")
+            self._told_bytes = 0
             opened.attach()
             self.journal = opened
 
@@ -67,3 +84,18 @@ class Observer:
             if self.journal.has_lost_records:
                 self.journal.has_lost_records = False
                 self._on_gap()
+
+    def tell_parent(self, paths: Iterable[str]) -> None:
+        if self.has_parent:
+            with self._working(), open(self._parents, "ab", buffering=0) as file:
+                file.write(b"".join(os.fsencode(path) + b"\0" for path in paths if not os.path.isdir(path)))
+
+    def read_told(self) -> list[str]:
+        """Returns the paths that children have passed to tell_parent() since the last call."""
+        data = b""
+        if self.journal:
+            with self._working(), open(os.path.join(self.journal.folder, TOLD), "a+b") as file:
+                file.seek(self._told_bytes)
+                data = file.read()
+        self._told_bytes += data.rfind(b"\0") + 1
+        return list(map(os.fsdecode, data.split(b"\0")[:-1]))

@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
@@ -51,13 +50,6 @@ HORIZON_NS = 2 * 10 ** 9  # ahead of the last heartbeat
 OVERFLOW = "/further files"  # the name that stands for those beyond NAMES_MAX
 
 
-class Appends(threading.local):
-    """What the calling thread has written to logs, which must not be taken for a cell's own writes."""
-
-    calls = size = 0
-
-
-appends = Appends()
 _cell_folders: set[str] = set()
 
 
@@ -163,8 +155,6 @@ class UndoLog:
         with open(self._path, "a") as file:
             size = file.write("".join(lines))  # ASCII
         self.record_bytes += size
-        appends.calls += 1
-        appends.size += size
         self.extend_horizon()
 
     def extend_horizon(self) -> None:

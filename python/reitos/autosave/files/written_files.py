@@ -58,7 +58,7 @@ from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.undo_steps import StepFinder, UndoSteps
-from reitos.autosave.files.written_paths import WrittenPaths
+from reitos.autosave.files.written_paths import PathReader, WrittenPaths
 from reitos.state.common import continue_options, deviations, native_writes
 from reitos.state.common.event import Event
 from reitos.state.common.host import Timer
@@ -78,7 +78,8 @@ INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
 FOR_EVER_NS = 1 << 62
-READING_PROGRAMS = "ldconfig", "ld-", "ld.so"  # static, but only asked for libraries, as by ctypes and ldd
+# They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
+READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
 
 
 class Ranks(Protocol):
@@ -122,6 +123,7 @@ class WrittenFiles:
         self._inexact: list[UndoLog] = []  # those of them that belong to inexact savepoints
         self._paths = WrittenPaths()
         self.observer = Observer(self.data, notices.log_error, self._note_unobserved)
+        self._parents_reader = self.follow() if self.observer.has_parent else None
         if not self.observer.is_loaded:
             opened_natively.subscribe(self._on_unobserved_write)
         self._children = other_writers.ChildrensFiles()
@@ -264,7 +266,7 @@ class WrittenFiles:
                 self._folder = os.path.dirname(log)
         with self._exclusive():
             self._attach(self.crashed_by_ns)
-            self._collect()  # between cells, so these changes are no cell's
+            self._refresh()  # between cells, so these changes are no cell's
             self._paths.begin(self._folder)
             self._first = first_states.FirstStates()
             self._removed = removed_paths.RemovedPaths()
@@ -316,9 +318,34 @@ class WrittenFiles:
 
     def written_paths(self) -> list[str]:
         """Returns each path that the running or last cell has created, changed, renamed or removed."""
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             return self._paths.of_run()
+
+    def follow(self) -> PathReader:
+        """Returns a reader of the paths that enter the list from now on."""
+        reader = PathReader(self._refreshed)
+        self._paths.readers.append(reader)
+        return reader
+
+    @contextlib.contextmanager
+    def _refreshed(self) -> Iterator[None]:
+        with self._exclusive():
+            self._refresh()
+            yield
+
+    def _refresh(self) -> None:
+        self._collect()
+        for path in self.observer.read_told():
+            if path:
+                self._paths.add(path, is_content=False)  # the child's own undo logs return it
+                self._paths.announce(path, is_certain=True)
+            else:
+                self._paths.note_unknown()
+
+    def _tell_parent(self) -> None:
+        if self._parents_reader:
+            paths = self._parents_reader.take()
+            self.observer.tell_parent(paths if self._parents_reader.is_complete else [*paths, ""])
 
     def is_list_complete(self) -> bool:
         """Returns False if that cell may also have changed other paths. Call it after written_paths()."""
@@ -338,10 +365,11 @@ class WrittenFiles:
 
     def end(self, finished: bool, unfinished: str = "") -> None:
         """unfinished: the key of another execution, whose logs stay protected."""
-        _state.watch_writes(None)
+        _state.watch_writes(self._on_later_event if self._paths.readers else None)
         native_writes.watcher = None
         with self._exclusive():
             self._collect()
+            self._tell_parent()
             self._is_watching = False
             self._later = LaterFiles(self._notices, self._before_keeping)
             self._configure()
@@ -401,6 +429,8 @@ class WrittenFiles:
                 index = events.PROGRAM_EVENTS.get(event)
                 if index is not None and not self.observer.is_loaded:
                     self._note_unobserved(events.program_of(args[index]))
+                elif event == "os.forkpty" and not self.observer.is_loaded:  # ipykernel's `!command`
+                    self._note_unobserved("sh")
                 if event in ("open", "os.rename") or event in events.PROGRAM_EVENTS:
                     self._check_space()
                     self._set_heartbeat()
@@ -408,6 +438,14 @@ class WrittenFiles:
                 self._log_error(f"cannot follow {event}")
             finally:
                 self._is_inside = False
+
+    def _on_later_event(self, event: str, args: tuple[Any, ...]) -> None:
+        """Gives the readers what a thread or an exit handler writes after its cell."""
+        if os.getpid() != self._pid:
+            return
+        with self._lock, contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path
+            for change in () if self._is_inside else events.changes_of(event, args):
+                self._paths.announce(change.target or change.path, is_certain=bool(change.target))
 
     def _keep_for_forks(self, change: Change) -> None:
         """Keeps what a fork of this run has written, if the change would alter it. Raises FileNotKept."""
@@ -483,7 +521,8 @@ class WrittenFiles:
     def _on_change(self, change: Change, event: str, args: tuple[Any, ...],
                    caller: types.FrameType | None, effect: Effect | None) -> None:
         opens = event == "open"
-        self._paths.add(change.path, is_content=opens)
+        if change.kind != events.NAME or not os.path.lexists(change.path):  # otherwise the call fails
+            self._paths.add(change.path, is_content=opens)
         if change.kind == events.RENAME:
             self._note_renamed(change.path, change.target)
         if not self._logs and not self._later.is_active:
@@ -522,6 +561,7 @@ class WrittenFiles:
         is_folder = os.path.isdir(source)
         self._paths.add(target, is_content=not is_folder)
         if is_folder:
+            self._paths.announce(target, is_certain=True)
             self._paths.add_moved(source, target)
 
     def _replace_if_large(self, path: str) -> None:
@@ -598,7 +638,9 @@ class WrittenFiles:
         undone = []
         for observed in calls:
             self.observed.emit(observed)
-            kind, path, _, _ = observed.change
+            kind, path, _, target = observed.change
+            if kind != events.PROGRAM and not observed.is_refused:
+                self._paths.announce(target or path, is_certain=bool(target))
             if not self._is_watching or observed.is_refused:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
@@ -690,6 +732,7 @@ class WrittenFiles:
     def capture(self, execution: str) -> Written:
         with self._exclusive():
             self._collect()
+            self._tell_parent()
             paths = {os.path.realpath(path) for path in self._paths.recent(of_this_cell=True)
                      if not is_tools_own(path) and os.path.isfile(path)}
             first = self._first.capture()

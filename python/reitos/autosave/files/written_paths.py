@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+from reitos.autosave.files import file_clock
+from reitos.state.common.disk_walk import DiskWalk
 
 PATHS_MAX = 100_000
 RECENT_MAX = 1000  # for those who examine each file at every savepoint
@@ -16,6 +21,53 @@ class _Entry(NamedTuple):
     is_content: bool  # it was opened for writing, or another file was renamed to it
 
 
+class PathReader:
+    """Gives one feature each path that enters the list, also those that are written between cells.
+
+    `refreshed` returns a context in which the list is up to date, and nothing else changes it.
+    """
+
+    def __init__(self, refreshed: Callable[[], contextlib.AbstractContextManager[Any]]) -> None:
+        self._refreshed = refreshed
+        self._since_ns = file_clock.now()
+        self._pending: dict[str, bool] = {}  # with `is_certain`
+        self.is_complete = True  # since it was created, up to the last take()
+
+    def add(self, path: str, is_certain: bool) -> None:
+        if len(self._pending) < PATHS_MAX:
+            self._pending[path] = is_certain or self._pending.get(path, False)
+        else:
+            self.is_complete = False
+
+    def take(self) -> list[str]:
+        """Returns the paths since the last call, without files that were opened for writing but not changed."""
+        with self._refreshed():
+            pending, self._pending = self._pending, {}
+            moved = [path for path, is_certain in pending.items() if is_certain and _is_folder(path)]
+            paths = [path for path, is_certain in pending.items() if is_certain or self._has_changed(path)]
+            return [*paths, *self._find_entries(moved)]
+
+    def _has_changed(self, path: str) -> bool:
+        try:
+            return os.stat(path).st_ctime_ns >= self._since_ns or os.path.islink(path)
+        except (OSError, ValueError):  # it has been removed, or the call was given no valid path
+            return "\0" not in path
+
+    def _find_entries(self, folders: list[str]) -> Iterator[str]:
+        """Yields what has got a new path because its folder was renamed."""
+        walk = DiskWalk(folders, PATHS_MAX, skipped_errors=(OSError,))
+        for _, entries in walk:
+            for entry in entries:
+                yield entry.path
+                if entry.is_dir(follow_symlinks=False):
+                    walk.enter(entry.path)
+        self.is_complete &= not walk.unread
+
+
+def _is_folder(path: str) -> bool:
+    return os.path.isdir(path) and not os.path.islink(path)
+
+
 class WrittenPaths:
     """Paths are absolute, and not always resolved. The caller serializes access."""
 
@@ -24,6 +76,7 @@ class WrittenPaths:
         self._cell = ""
         self._run = 0
         self.is_complete = True  # for the running or last cell
+        self.readers: list[PathReader] = []
 
     def begin(self, cell: str) -> None:
         self._cell = cell
@@ -33,8 +86,19 @@ class WrittenPaths:
     def note_unknown(self) -> None:
         """Records that the cell may have changed paths that are not in the list."""
         self.is_complete = False
+        for reader in self.readers:
+            reader.is_complete = False
+
+    def announce(self, path: str, is_certain: bool = False) -> None:
+        """Gives the readers a path, which need not be a cell's.
+
+        is_certain: it counts whatever its time stamp, and with all below it, as the target of a rename does.
+        """
+        for reader in self.readers:
+            reader.add(path, is_certain)
 
     def add(self, path: str, is_content: bool) -> None:
+        self.announce(path)
         earlier = self._entries.pop(path, None)
         is_content |= earlier is not None and earlier.is_content
         self._entries[path] = _Entry(self._cell, self._run, is_content)

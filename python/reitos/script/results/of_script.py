@@ -18,11 +18,10 @@ from typing import Any
 
 from reitos.autosave.files.inputs import recorder
 from reitos.carry.manifest import FOLDER
-from reitos.carry.origin import birth_ns
 from reitos.kernel.keeper import Keeper
 from reitos.resources import job_values
 from reitos.script import Refused, report
-from reitos.script.common import job, launch, runs
+from reitos.script.common import job, launch
 from reitos.script.common.job import Attempt
 from reitos.script.common.run_file import RunFile
 from reitos.script.common.source import Script
@@ -129,13 +128,6 @@ class ScriptResult:
                                  {item.path for item in manifest.items if item.kind != FOLDER},
                                  self._watch.variable_names)
         return True
-
-    def include_files_of_children(self) -> None:
-        """Adds what the script's own ranks wrote in earlier attempts. Call it while the run file exists."""
-        if not self._file.earlier or runs.of_script is None or not os.path.isdir(runs.of_script.folder):
-            return
-        if started_ns := birth_ns(self._file.path):
-            self._keeper.require_carrier().include_changes_since(started_ns)
 
     def report_unsent(self, why: str) -> None:
         """Says that the finished run leaves no result, if it has files that end with this machine."""

@@ -699,8 +699,6 @@ class Run:
         has_savepoint |= bool(self._file.kept) or self.fork.is_fork  # the latter can fork again
         is_finished = self._has_succeeded and not (has_savepoint and self._signals.may_have_stopped_early())
         has_succeeded = is_finished
-        if is_finished and self._result:
-            self._result.include_files_of_children()
         if self._file.is_tentative:  # it was refused
             self._file.remove()
         elif self.rank:  # another rank may yet fail, so its launcher finishes the run (job_end.py)

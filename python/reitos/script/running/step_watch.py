@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from reitos.autosave.files import module_files, named_files
 from reitos.autosave.files.inputs import mentions, recorder
 from reitos.autosave.files.inputs.mentions import Mention, Mentions
+from reitos.kernel import current
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import job_values
 from reitos.script import report
@@ -37,9 +38,9 @@ from reitos.script.steps.step_files import (
     MISSING,
     NAMED,
     OBSTACLE,
+    OPENED,
     PREFIX,
     READ,
-    SEARCHED,
     STARTED,
     VARIABLE,
     WRITTEN,
@@ -89,6 +90,8 @@ class StepWatch:
         self._folder = os.getcwd()
         self._seen: set[tuple[str, str]] = set()  # the kind and subject of each recorded fact
         self._budget = fingerprints.Budget(step_files.HASHED_TOTAL_MAX)
+        assert current.keeper is not None
+        self._news = current.keeper.files.follow()
         self._is_recording = False  # from start() until an error, unless the step is the whole command
         self._data = self._attempt.settings["data"] + os.sep
         run.set_attempt_start(step_files.find_death_ns(step.path) or self._attempt.started_ns)
@@ -110,6 +113,7 @@ class StepWatch:
             self._note_start()
         assert recorder.current is not None
         recorder.current.followers.append(self._on_use)
+        self._run.capturing.subscribe(self._note_written)
 
     def _report_differences(self) -> None:
         is_forwarded = not FORWARDERS.isdisjoint(self._attempt.own_variables())
@@ -148,6 +152,18 @@ class StepWatch:
                 self._note_program(path)
             else:
                 self._note_path(FACT_OF_USE[use], path, earlier)
+
+    def _note_written(self) -> None:
+        """Records the new written paths. A continued run does not repeat those that precede its savepoint."""
+        if not self._is_recording:
+            return
+        with self._recording():
+            for path in filter(os.path.lexists, self._news.take()):
+                is_data = _may_be_data(path) and not ignored_paths.is_tools_own(path)
+                if (WRITTEN, path) not in self._seen and (is_data or ignored_paths.is_cached_data(path)):
+                    self._note_path(OPENED, path)
+            if not self._news.is_complete:
+                self._note(OBSTACLE, message("step-files-unrecorded", why="some writes were not observed"))
 
     def _note_program(self, command: str) -> None:
         """Records that the step cannot be skipped, unless the program is known to be harmless."""
@@ -196,19 +212,17 @@ class StepWatch:
 
     def _note_in_cache(self, kind: str, path: str) -> None:
         if kind in (WRITTEN, APPENDED):
-            if not os.path.lexists(path):  # it may become a folder, which native code fills or a rename brings
+            if not os.path.lexists(path):
                 self._note(CACHE, path)
             self._note(kind, path)
-        elif kind in (READ, MENTIONED) and os.path.isfile(path):
+        elif kind in (READ, MENTIONED, OPENED) and os.path.isfile(path):
             self._note(kind, path)
 
     def _note_start(self) -> None:
         if not self._run.has_continued:
             if self._step.size == 1:
                 forget(self._step.path)
-            self._note(SEARCHED, self._folder)
-            self._note(STARTED, "first", {"time": os.stat(self._step.path + FILES).st_ctime_ns,
-                                          "python": step_files.describe_python(), "size": self._step.size})
+            self._note(STARTED, "first", {"python": step_files.describe_python(), "size": self._step.size})
         if not self._attempt.has_stream(0):
             self._note(OBSTACLE, message("step-input-redirected"))
         self._note_path(CODE, self._script.path)
@@ -228,10 +242,8 @@ class StepWatch:
                 self._note_named(subject)
             elif mention is Mention.FILE:
                 self._note_path(MENTIONED, subject)
-            elif mention in (Mention.TREE, Mention.FOLDER):
+            elif mention is Mention.FOLDER:
                 self._note(HOLDS, subject)
-                if mention is Mention.TREE:
-                    self._note(SEARCHED, subject)
             elif mention is Mention.TOO_MANY:
                 self._note(OBSTACLE, message("step-files-unrecorded", why="there are too many"))
 
@@ -282,6 +294,7 @@ class StepWatch:
         if self._is_short():
             return
         self._note(LONG, "")
+        self._note_written()
         if is_reading_input(self._script.text):
             self._note(OBSTACLE, message("step-reads-input"))
         if {"multiprocessing.popen_spawn_posix", "multiprocessing.popen_forkserver"} & sys.modules.keys():

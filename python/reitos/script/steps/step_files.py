@@ -4,12 +4,9 @@ Each process of an unfinished step appends facts to STEP.files (step_watch.py). 
 seal() turns them into STEP.done. The step is skipped only while its code, its inputs, the variables that it
 names and its outputs are all as recorded. Any doubt, such as a damaged record, runs it again.
 
-The facts come from the recorder (autosave/files/inputs). The paths that a step mentions count as inputs too,
-and whatever has changed below those and the working directory while it ran counts as output, unless the step
-has only read it. A mentioned path that is missing must stay so, because the step may have tested it.
-
-Other programs write to caches all the time. There, only the files that the step has used count, and what has
-changed in the folders that it has made or mentioned.
+The facts come from the recorder (autosave/files/inputs) and from the list of written paths. The paths that a
+step mentions count as inputs too. A mentioned path that is missing must stay so, because the step may have
+tested it. In a cache, where other programs write all the time, only the files that the step has used count.
 """
 
 from __future__ import annotations
@@ -22,14 +19,13 @@ import json
 import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from reitos.resources import job_values
 from reitos.script.common import step_command
 from reitos.script.common.job import DONE, FILES, Attempt, forget, read_json, write_json
 from reitos.state.common import fingerprints, ignored_paths
-from reitos.state.common.disk_walk import DiskWalk
 from reitos.state.common.fingerprints import Fingerprint, Match
 from reitos.wording.messages import message
 
@@ -41,15 +37,17 @@ LOG_NAME = re.compile(r"(?<![a-z])logs?(?![a-z])|\.(out|err|txt|pid)$", re.IGNOR
 READ, MENTIONED = "read", "mentioned"  # a file, and its State
 NAMED, CODE = "named", "code"  # a file that is mentioned by its own name; a module, and its State
 WRITTEN, APPENDED = "written", "appended"  # a path; for the second, its size before
-LISTED, SEARCHED = "listed", "searched"  # a folder; for the first, its names
-CACHE = "cache"  # a folder in a cache, to be searched for outputs
+OPENED = "opened"  # a path from the list of written paths, such as one of native code
+LISTED = "listed"  # a folder, and its names
+CACHE = "cache"  # a path in a cache that the step makes or mentions
+SEARCHED = "searched"  # only from earlier releases, and ignored
 MISSING, HOLDS = "missing", "holds"  # a mentioned path; for the second, the names in that folder
 VARIABLE, STARTED, LONG, OBSTACLE = "variable", "started", "long", "obstacle"
 PREFIX = "prefix"  # of environment variables, and the names of those that were set
 DEAD = "dead"  # as the last fact: no process of the step has run since it was appended
 INPUTS = READ, MENTIONED, CODE
-KINDS = (*INPUTS, NAMED, WRITTEN, APPENDED, LISTED, SEARCHED, CACHE, MISSING, HOLDS, VARIABLE, STARTED, LONG,
-         OBSTACLE, DEAD, PREFIX)
+KINDS = (*INPUTS, NAMED, WRITTEN, APPENDED, OPENED, LISTED, SEARCHED, CACHE, MISSING, HOLDS, VARIABLE, STARTED,
+         LONG, OBSTACLE, DEAD, PREFIX)
 
 DEATH = json.dumps([DEAD, "", None]).encode() + b"\n"
 
@@ -105,24 +103,6 @@ def hash_variable(name: str) -> str:
 def variables_with(prefix: str, names: Iterable[str]) -> list[str]:
     """Returns the settings among the names of environment variables that start with the prefix."""
     return sorted(name for name in names if name.startswith(prefix) and job_values.is_setting(name))
-
-
-def walk(tops: Iterable[str],
-         is_left_out: Callable[[str], bool] = ignored_paths.is_incidental) -> Iterator[str]:
-    """Yields the files below the folders, except the job's own. Raises OverflowError if there are too many."""
-    found, here = DiskWalk(tops, FILES_MAX), os.getcwd()
-    for folder, entries in found:
-        if folder != here and any(entry.name in ignored_paths.OUR_FOLDER_MARKS for entry in entries):
-            continue
-        for entry in entries:
-            if entry.name.endswith(".resume") or is_left_out(entry.path):
-                continue
-            if entry.is_dir(follow_symlinks=False):
-                found.enter(entry.path)
-            else:
-                yield entry.path
-    if found.unread:
-        raise OverflowError(f"its folders hold more than {FILES_MAX:,} files")
 
 
 def _is_same(first: State, second: State) -> bool:
@@ -228,20 +208,13 @@ def _with_parents(paths: Iterable[str]) -> set[str]:
     return found
 
 
-def _walk_caches(tops: Iterable[str]) -> Iterator[str]:
-    with contextlib.suppress(OverflowError):  # the rest is as any other file of native code
-        yield from walk(tops, lambda path: not ignored_paths.is_cached_data(path))
-
-
 def _find_outputs(facts: dict[str, dict[str, Any]], attempt: Attempt) -> set[str]:
-    outputs, started = {*facts[WRITTEN], *facts[APPENDED]}, facts[STARTED]["first"]["time"]
+    outputs = {*facts[WRITTEN], *facts[APPENDED]}
     streams = attempt.settings.get("stream1"), attempt.settings.get("stream2")
-    for path in *walk(facts[SEARCHED]), *_walk_caches(facts[CACHE]):
-        if path in facts[READ]:  # someone else may have edited it while the step ran
-            continue
+    for path in facts[OPENED]:
         with contextlib.suppress(OSError):  # it is gone, or a link to nothing
             status = os.stat(path)
-            if status.st_ctime_ns >= started and f"{status.st_dev}:{status.st_ino}" not in streams:
+            if f"{status.st_dev}:{status.st_ino}" not in streams:
                 outputs.add(path)
     return outputs
 
@@ -253,10 +226,7 @@ def seal(step: str, attempt: Attempt) -> None:
     forget(step)
     if not facts[LONG] or not facts[STARTED]:
         return
-    try:
-        outputs = _find_outputs(facts, attempt)
-    except OverflowError as error:
-        outputs, facts[OBSTACLE][str(error)] = set(), None
+    outputs = _find_outputs(facts, attempt)
     inputs = {**facts[MENTIONED], **facts[READ]}
     made, touched = {os.path.dirname(path) for path in outputs}, _with_parents(outputs)
     write_json(step + DONE, {

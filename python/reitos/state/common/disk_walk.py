@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import heapq
+import collections
 import itertools
 import os
 from collections.abc import Iterable, Iterator
@@ -23,18 +23,18 @@ class DiskWalk:
         self._limit, self._per_folder, self._skipped_errors = limit, per_folder, skipped_errors
         self.unread = set(tops)
         self._entered = set(self.unread)
-        self._queue = [(-float("inf"), order, top) for order, top in enumerate(sorted(self.unread))]
+        self._queue = collections.deque(sorted(self.unread))
 
-    def enter(self, folder: str, rank: float = 0) -> None:
-        """Queues a folder. The lowest rank is read first, and equal ranks are read breadth-first."""
+    def enter(self, folder: str) -> None:
+        """Queues a folder. Folders are read breadth-first."""
         if folder not in self._entered:
-            heapq.heappush(self._queue, (rank, len(self._entered), folder))
+            self._queue.append(folder)
             self._entered.add(folder)
             self.unread.add(folder)
 
     def __iter__(self) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
         while self._queue and self._limit > 0:
-            folder = heapq.heappop(self._queue)[2]
+            folder = self._queue.popleft()
             try:
                 with os.scandir(folder) as scan:
                     entries = list(itertools.islice(scan, self._per_folder or self._limit))

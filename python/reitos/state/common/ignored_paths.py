@@ -29,7 +29,7 @@ TORCHRUN_LOG = re.compile(r"_\w{8}/attempt_\d+/(\d+/|filtered_)(stdout\.log|stde
 OUR_FOLDER_MARKS = {"on-demand.json", "meta.db", "pyvenv.cfg"}  # our logs and mirror, data folder, environments
 TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
 
-# Not carried to another host. RUNTIME_FILE applies directly below a mount point or temporary folder.
+# Not carried to another host. RUNTIME_FILE applies directly below a temporary folder.
 SYSTEM = re.compile(r"/(usr|etc|bin|sbin|lib\w*|run|boot|proc|sys|dev(?!/shm/))(/|$)|/(var|home|opt)?$")
 SERVICE_FOLDERS = "/var/spool", "/var/log", "/var/lib", "/var/cache"
 RUNTIME_FILE = re.compile(r"\.|reitos|sem\.|torch_\d|psm_|nccl-|cuda\.|krb5cc|__KMP|nvidia-mps|ray$|dask-")

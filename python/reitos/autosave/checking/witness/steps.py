@@ -15,7 +15,6 @@ from reitos import _state
 from reitos.autosave.checking.witness.places import Hop, Position, Route
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint
-from reitos.autosave.files import write_counter
 from reitos.autosave.files.written_files import WrittenFiles
 
 FORMAT = 1
@@ -162,7 +161,7 @@ def append(files: WrittenFiles, folder: str, line: str) -> None:
         with files.unobserved():
             fd = os.open(os.path.join(folder, FILE), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                write_counter.write_uncounted(fd, line.encode("ascii"), os.fstat(fd).st_size)
+                os.pwrite(fd, line.encode("ascii"), os.fstat(fd).st_size)
             finally:
                 os.close(fd)
     finally:

@@ -23,8 +23,7 @@ SETTINGS_BYTES_MAX = 1 << 16
 class Mention(enum.Enum):
     VARIABLE = enum.auto()  # of the environment, whether or not it is set
     PATH = enum.auto()  # as it is spelled out, whether or not it exists
-    TREE = enum.auto()  # a named folder, which is searched with all below it
-    FOLDER = enum.auto()  # whose entries are searched, in a tree or for a pattern
+    FOLDER = enum.auto()  # whose entries are searched, in a named tree or for a pattern
     FILE = enum.auto()  # also one that matches a pattern, or lies in a searched folder
     TOO_MANY = enum.auto()  # a path with more entries below it than the limit
 
@@ -92,7 +91,7 @@ class Mentions:
         names = sorted(name.rstrip(os.sep) for name in fingerprints.list_folder(folder) or ())
         return [os.path.join(folder, name) for name in names]
 
-    def _walk(self, path: str, kind: Mention = Mention.TREE) -> Iterator[tuple[Mention, str]]:
+    def _walk(self, path: str) -> Iterator[tuple[Mention, str]]:
         if os.path.isfile(path):
             yield Mention.FILE, path
         elif self._is_data_folder(path) and os.path.realpath(path) not in self._searched:
@@ -100,9 +99,9 @@ class Mentions:
             entries = self._list(path)
             is_ours = not ignored_paths.OUR_FOLDER_MARKS.isdisjoint(map(os.path.basename, entries))
             if path == self._folder or not is_ours:
-                yield kind, path
+                yield Mention.FOLDER, path
                 for entry in filter(self._admits, entries):
-                    yield from self._walk(entry, Mention.FOLDER)
+                    yield from self._walk(entry)
 
     def _is_data_folder(self, path: str) -> bool:
         if not os.path.isdir(path) or ignored_paths.is_shared(path):

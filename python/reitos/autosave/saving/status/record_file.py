@@ -12,7 +12,6 @@ import os
 import time
 from typing import Any
 
-from reitos.autosave.files import write_counter
 from reitos.state.daemon.channel import Descriptor
 
 FOLDER = "run-status"
@@ -84,14 +83,14 @@ class RecordFile:
     def write(self, record: Record) -> None:
         """Replaces the record."""
         data = json.dumps(record, ensure_ascii=False).encode("utf-8", "replace")
-        write_counter.write_uncounted(self._file.fd, data[:REQUEST_OFFSET - 1] + b"\0", 0)
+        os.pwrite(self._file.fd, data[:REQUEST_OFFSET - 1] + b"\0", 0)
 
     def take_request(self) -> str:
         """Returns and removes the token of a request, or "" if there is none."""
         token = os.pread(self._file.fd, REQUEST_BYTES, REQUEST_OFFSET)
         if len(token) != REQUEST_BYTES or not token.isalnum():
             return ""
-        write_counter.write_uncounted(self._file.fd, bytes(REQUEST_BYTES), REQUEST_OFFSET)
+        os.pwrite(self._file.fd, bytes(REQUEST_BYTES), REQUEST_OFFSET)
         return token.decode()
 
     def revert(self) -> None:
