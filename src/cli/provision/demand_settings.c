@@ -55,10 +55,10 @@ int demand_settings_for_server(const struct cli *c, const char *dir, struct err 
     if (record_mounts(dir, e) < 0)
         return e->code;
     autofree char *root = realpath(shared_folder(c), NULL);
-    autojson json_t *settings = json_pack(
-        "{s:I,s:b,s:o?,s:o*,s:s}", "max_jobs", (json_int_t)max_jobs, "explicit_requests",
-        cli_given(c, "explicit-requests"), "job_options", job_options(c), "root", json_string(root),
-        "worker", cli_given(c, "kubernetes") ? "pod" : "job");
+    autojson json_t *settings =
+        json_pack("{s:I,s:b,s:o?,s:o*,s:s}", "max_jobs", (json_int_t)max_jobs, "explicit_requests",
+                  cli_given(c, "explicit-requests"), "job_options", job_options(c), "root",
+                  json_string(root), "worker", cli_given(c, "kubernetes") ? "pod" : "job");
     sys_default_env("REITOS_STATE_DEMAND_SERVER", dir);
     return cluster_write_json(dir, "on-demand.json", settings, e);
 }
