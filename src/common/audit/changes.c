@@ -328,16 +328,30 @@ bool audit_allows_rename(int from_dir, const char *from, int to_dir, const char 
     return is_allowed;
 }
 
-void audit_note_unobserved(const char *program)
+/* Appends a record about which there is nothing to find out. */
+static void note(enum audit_kind kind, const char *text)
 {
     struct call call;
     const char *folder = find_folder(NULL);
     if (!folder)
         return;
     int saved = errno;
-    snprintf(call.path, sizeof call.path, "%s", program);
-    if (begin(&call, folder))
-        append(&call, AUDIT_EXECUTE, call.path, &(struct stat){0}, "");
+    if (begin(&call, folder)) {
+        if (snprintf(call.path, sizeof call.path, "%s", text) >= AUDIT_PATH_MAX)
+            note_loss(&call);
+        else
+            append(&call, (int)kind, call.path, &(struct stat){0}, "");
+    }
     end(&call);
     errno = saved;
+}
+
+void audit_note_unobserved(const char *program)
+{
+    note(AUDIT_EXECUTE, program);
+}
+
+void reitos_audit_created(const char *path)
+{
+    note(AUDIT_REPLACE, path);
 }

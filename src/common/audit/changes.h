@@ -35,5 +35,7 @@ void audit_note_unobserved(const char *program);
 /* Leaves the calls of this process's interpreter to Python's audit events. `function` is any of the
  * interpreter's own. It does not apply in a fork. Call it through ctypes, with the GIL. */
 AUDIT_EXPORT void reitos_audit_exempt(const void *function);
+/* Records that Python is about to create the file at a resolved path. For ctypes too. */
+AUDIT_EXPORT void reitos_audit_created(const char *path);
 
 #endif

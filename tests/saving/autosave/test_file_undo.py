@@ -74,11 +74,16 @@ REVERSIBLE = {
     "wal_database": loop(*MARKED_DONE, before="sql('pragma journal_mode = wal'); sql('create table done (i)')"),
     "large_overwritten": loop("seen.append(open('w/last').read(1)); large('w/last', str(i))",
                               before="large('w/last', 'old')"),
+    "series": loop("if i == 4: os.system('mkdir w/next; ln -sfn next w/to')",
+                   "seen.append(len(glob.glob('w/*/*')))",
+                   "for n in range(30 * i, 30 * i + 35): print(i, file=open(f'w/to/{n}', 'a'))",
+                   before="os.symlink('done', 'w/to')"),
     "child_appends": loop("os.system(f'echo {i} >> w/rows; echo {i} > w/child{i}')"),
     "child_marks": loop("if not os.path.exists(f'w/{i}.done'): seen.append(i); os.system(f'touch w/{i}.done')"),
     "child_moves_and_deletes": loop("seen.append(sorted(os.listdir('w/in')))",
                                     "os.system(f'mv w/in/{i} w/done' if i % 2 else f'rm w/in/{i}')"),
-    "child_rewrites": loop("os.system(f'echo $(cat w/in/0) {i} > w/new; cp w/new w/in/0; sed -i s/$/x/ w/in/1')"),
+    "child_rewrites": loop("os.system(f'echo $(cat w/in/0) {i} > w/new; cp w/new w/in/0')",
+                           "os.system('sed -i s/$/x/ w/in/1')"),
     "child_renames_folder": loop("os.system(f'mv w/at{i} w/at{i + 1}; rm w/at{i + 1}/{i}')",
                                  before="os.rename('w/in', 'w/at0')"),
     "child_removes_tree": loop("if i < 5: seen.append(sorted(os.listdir('w/in')))",
@@ -221,7 +226,8 @@ def test_file_stays_under_its_new_name_if_the_old_one_cannot_return(nb):
 
 def test_static_program_is_named_and_the_other_files_return(nb):
     source = '#include <stdio.h>\nint main(void) { return !fopen("w/static", "w"); }'
-    subprocess.run(["cc", "-static", "-x", "c", "-o", nb.folder / "maker", "-"], input=source.encode(), check=True)
+    subprocess.run(["cc", "-static", "-x", "c", "-o", nb.folder / "maker", "-"],
+                   input=source.encode(), check=True)
     nb.run_until_killed(loop("os.system('./maker'); print(i, file=open('w/rows', 'a'))"))
     notice = nb.shown(nb.run("%reitos continue"))
     assert PARTIAL in notice and "maker changed after it" in notice and "Verified" not in notice
@@ -273,7 +279,8 @@ def test_files_of_other_programs_are_no_obstacle(nb, name):
 
 
 def test_new_folder_stays_if_it_holds_another_programs_file(nb):
-    nb.run_until_killed(loop("if i > 2: os.makedirs('w/new', exist_ok=True); print(i, file=open('w/new/rows', 'a'))"))
+    nb.run_until_killed(loop("if i > 2: os.makedirs('w/new', exist_ok=True)",
+                             "if i > 2: print(i, file=open('w/new/rows', 'a'))"))
     (nb.folder / "w/new/notes").write_text("mine")
     assert PARTIAL not in nb.shown(nb.run("%reitos continue"))
     assert words(nb, "new/rows") == list("34567") and words(nb, "new/notes") == ["mine"]

@@ -26,6 +26,7 @@ module_files = files(
   'removed_paths.py',
   'reopening.py',
   'rewind.py',
+  'series.py',
   'spare_logs.py',
   'stored.py',
   'undo_log.py',

@@ -66,7 +66,7 @@ def survey(paths: Iterable[str]) -> dict[str, Node | None]:
     is_real: dict[str, bool] = {}
     found = {}
     for path in paths:
-        folder = os.path.dirname(path)
+        folder = path.rpartition(os.sep)[0] or os.sep
         if folder not in is_real:
             is_real[folder] = os.path.realpath(folder) == folder
         found[path] = node_at(path) if is_real[folder] else None

@@ -76,6 +76,7 @@ ROLES = IGNORED, UNOBSERVED, "contents", "listed"  # only logs up to 0.6 have th
 
 Record = Name | Original | Run | Place
 TYPES: dict[str, Any] = {kind.__name__: kind for kind in (Name, Original, Run, Place)}
+ENCODER = json.JSONEncoder(default=vars, check_circular=False)
 
 
 class Changes:
@@ -124,7 +125,7 @@ def encode(record: Record) -> str:
     for key in "seen_ns", "is_childs":
         if not fields.get(key):  # earlier releases reject these fields
             fields.pop(key, None)
-    return json.dumps(fields, default=vars) + "\n"
+    return ENCODER.encode(fields) + "\n"
 
 
 def _checked(kind: Any, fields: dict[str, Any]) -> Any:

@@ -264,7 +264,7 @@ class UndoLog:
         open_runs = [Run(run.start_ns, end_ns) for run in self.changes.runs.values() if run.end_ns is None]
         if not open_runs:
             return
-        names = self._close(self.in_use)
+        names = self._close(survey(self.in_use))
         for name in names:
             if name.left is not None and name.left.mtime_ns > end_ns:
                 name.obstacle = name.obstacle or OTHER_WRITER
@@ -290,20 +290,23 @@ class UndoLog:
         is_present = name.left is not None and name.left.kind == FILE and node_at(name.path) == name.left
         return is_present and databases.size(name.path) <= file_prefix.COPY_BYTES_MAX
 
-    def _close(self, paths: set[str]) -> list[Name]:
+    def _close(self, nodes: dict[str, Node | None]) -> list[Name]:
         names = []
-        for path, node in survey(paths).items():
+        for path, node in nodes.items():
             name = self.changes.names[path]
             name.left, name.in_use = node, False
             names.append(name)
-        self.in_use = self.in_use - paths
+        self.in_use = self.in_use - nodes.keys()
         return names
 
     def close_except(self, paths: set[str]) -> None:
         """Any later change of the other files is not the cell's, unless it opens them again."""
+        others = survey(self.in_use - paths)
+        if not others:
+            return
         inodes = {node.inode for node in survey(paths).values() if node is not None and node.kind == FILE}
-        others = survey(self.in_use - paths).items()
-        self._write(*self._close({path for path, node in others if not node or node.inode not in inodes}))
+        closed = {path: node for path, node in others.items() if not node or node.inode not in inodes}
+        self._write(*self._close(closed))
 
     # ---- names ----
 
@@ -359,8 +362,7 @@ class UndoLog:
         return name
 
     def _is_in_new_folder(self, path: str) -> bool:
-        while path != os.sep:
-            path = os.path.dirname(path)
+        while path := path.rpartition(os.sep)[0]:
             if path in self.changes.names and not is_folder(self.changes.names[path].was):
                 return True
         return False

@@ -54,6 +54,7 @@ from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.observer import Observer
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
 from reitos.autosave.files.rewind import Rewind
+from reitos.autosave.files.series import Series
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
@@ -77,6 +78,7 @@ LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
 INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
+WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
 FOR_EVER_NS = 1 << 62
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
@@ -126,6 +128,7 @@ class WrittenFiles:
         self._parents_reader = self.follow() if self.observer.has_parent else None
         if not self.observer.is_loaded:
             opened_natively.subscribe(self._on_unobserved_write)
+        self._series = Series()
         self._children = other_writers.ChildrensFiles()
         self._first = first_states.FirstStates()
         self._removed = removed_paths.RemovedPaths()
@@ -268,6 +271,7 @@ class WrittenFiles:
             self._attach(self.crashed_by_ns)
             self._refresh()  # between cells, so these changes are no cell's
             self._paths.begin(self._folder)
+            self._series.reset()
             self._first = first_states.FirstStates()
             self._removed = removed_paths.RemovedPaths()
             self._space.begin(self._folder)
@@ -416,8 +420,10 @@ class WrittenFiles:
                 return
             self._is_inside = True
             try:
-                self._collect()
                 caller = sys._getframe().f_back
+                if event == "open" and caller and self._series.take(args[0], caller):
+                    return
+                self._collect()
                 for change in events.changes_of(event, args):
                     if self.guard:
                         self.guard(change, self._first.has_created)
@@ -426,6 +432,7 @@ class WrittenFiles:
                         self._first.before(change, caller)
                         self._removed.before(change)
                     self._on_change(change, event, args, caller, effect)
+                self._count_for_series(event, args, caller)
                 index = events.PROGRAM_EVENTS.get(event)
                 if index is not None and not self.observer.is_loaded:
                     self._note_unobserved(events.program_of(args[index]))
@@ -446,6 +453,15 @@ class WrittenFiles:
         with self._lock, contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path
             for change in () if self._is_inside else events.changes_of(event, args):
                 self._paths.announce(change.target or change.path, is_certain=bool(change.target))
+
+    def _count_for_series(self, event: str, args: tuple[Any, ...], caller: types.FrameType | None) -> None:
+        """A call about which its frames say something special, or that a guard must see, starts no series."""
+        if event in ("os.rename", "os.remove", "os.rmdir"):
+            self._series.reset()
+        if event != "open" or caller is None or self.guard or first_states.is_downloading(caller):
+            return
+        if not events.is_private_to_library(event, args, caller) and not events.precedes_exit(caller):
+            self._series.count(args[0], caller)
 
     def _keep_for_forks(self, change: Change) -> None:
         """Keeps what a fork of this run has written, if the change would alter it. Raises FileNotKept."""
@@ -636,6 +652,7 @@ class WrittenFiles:
 
     def _on_observed(self, calls: list[Observed]) -> None:
         undone = []
+        verdicts: dict[tuple[str, str], bool] = {}  # paths that differ only in their numbers share one
         for observed in calls:
             self.observed.emit(observed)
             kind, path, _, target = observed.change
@@ -645,7 +662,12 @@ class WrittenFiles:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
-            if self._is_undone(observed):
+            if kind in (events.REMOVE, events.RENAME):
+                self._series.reset()
+            key = kind, path.translate(WITHOUT_DIGITS)
+            if key not in verdicts and path not in self.ignored:
+                verdicts[key] = self._is_undone(observed)
+            if path not in self.ignored and verdicts[key]:
                 undone.append(self._later.after_change(observed) if self._later.is_active else observed)
                 self._note_observed(observed)
         if undone:
