@@ -187,7 +187,7 @@ class Autosaver:
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
         self._rebuild: CellRebuild | None = None  # while a notebook's cell continues in that way
-        self._on_error: Callable[[BaseException | None], None] | None = None  # while it continues in the other
+        self._on_error: Callable[[BaseException | None], None] | None = None  # while it continues in any way
         self._timer_is_set = False
         self.observer: Observer | None = None
         self._polls_for_pause = False
@@ -702,7 +702,10 @@ class Autosaver:
         if self._host.is_script:
             return False
         from reitos.autosave.continuing.rebuild import notebook_way
-        why = notebook_way.find_reason(autosave)
+        why = notebook_way.find_reason(autosave, BATCH in self._request_part("metadata"))
+        # A run that has failed in this process has its own cause, unless an earlier way was blamed for that.
+        if self.savepoints.live_key != cell.execution.key or notebook_way.list_failures(autosave):
+            self._on_error = functools.partial(notebook_way.review_error, cell)
         if not why:
             return False
         if not autosave.gaps and ways.is_allowed(continue_options.RESTORE):
@@ -726,9 +729,12 @@ class Autosaver:
         if read_preemption_ticket(self._request_part("metadata")):  # nobody has asked to run cells again
             return False
         from reitos.autosave.continuing.rebuild import notebook_way
-        if losses.code_of(why) not in LOAD_FAILURE_CODES or notebook_way.has_failed(cell):
+        if losses.code_of(why) not in LOAD_FAILURE_CODES:
             return False
-        return self._try_rebuilding(autosave, cell, message("restoring-fails", why=why))
+        failed = {**notebook_way.list_failures(autosave),
+                  continue_options.RESTORE: message("restoring-fails", why=why)}
+        reason = notebook_way.list_ways(autosave, failed).rebuilds_because
+        return bool(reason) and self._try_rebuilding(autosave, cell, reason)
 
     def _try_rebuilding(self, autosave: Autosave, cell: RunningCell, why: str) -> bool:
         """Returns False, with nothing changed, if the set-up cannot start."""
@@ -759,11 +765,10 @@ class Autosaver:
             self.failure = None
 
     def _follow_restored(self, cell: RunningCell) -> None:
-        """Distrusts restoring after a difference or an error. A run that has failed here has its own cause."""
+        """Distrusts restoring after a difference. A run that has failed here has its own cause."""
         if not self._host.is_script and self.savepoints.live_key != cell.execution.key:
             from reitos.autosave.continuing.rebuild import notebook_way
             notebook_way.follow_restored(cell)
-            self._on_error = functools.partial(notebook_way.review_error, cell)
 
     def _end_rebuild(self, error: BaseException | None) -> bool:
         """Returns whether the cell's set-up has failed, and then sets `failure`."""
@@ -776,7 +781,7 @@ class Autosaver:
     def before_cell_end(self, result: Any) -> None:
         """Turns a set-up that has not come to its loop into a refusal. `result` is IPython's."""
         error = result.error_in_exec or result.error_before_exec
-        if self._on_error:
+        if self._on_error and self.failure is None:
             self._on_error(error)
         if not self._end_rebuild(error):
             return

@@ -322,9 +322,9 @@ def test_failed_set_up_leads_to_a_plain_run(cli, name):
         {line}
         if not skips:
             for count in range(12):
-                loss = model.step()
+                output = model.step()  # no loss, so it has no floor
                 cues(count)
-        print("result", loss)
+        print("result", output)
         """)
     second = cli(*RUN)
     assert cause in second.err and "Starting from the beginning" in second.err, second.err
@@ -401,11 +401,11 @@ OUTSIDE = """
     """
 
 
-def test_gap_that_has_lost_state_leads_to_a_plain_run(cli):
+def test_rebuilt_run_that_differs_goes_on(cli):
     kill(cli, OUTSIDE)
     second = cli(*RUN)
-    assert "the rebuilt run did not repeat its steps" in second.err, second.err
-    assert results(second.out) == run_plainly(cli)
+    assert "Differs from the first attempt" in second.err, second.err
+    assert second.out.startswith("step 7\n") and len(results(second.out)) == 1
 
 
 # ---- savepoints without gaps ----
@@ -457,7 +457,8 @@ def test_restored_run_that_differs_is_rebuilt(cli, factor):
     kill(cli, HIDDEN_FACTOR.format(factor), WHOLE)
     second = cli(*RUN)
     assert_rebuilt(cli, second)
-    assert "the restored run did not repeat its steps" in second.err and "Verified" in second.err
+    cause = "did not repeat its steps" if "isdigit" in factor else "a restored attempt has raised ValueError"
+    assert cause in second.err and "Verified" in second.err
     assert results(second.out) == run_plainly(cli)
 
 

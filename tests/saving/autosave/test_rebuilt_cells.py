@@ -11,10 +11,16 @@ from daemon import VENV
 from long_cells import CUES, LongCellNotebook, install_cues, start_daemon
 from waiting import code_setting_timers
 
-LIBRARY = """import threading
+LIBRARY = """import ctypes, threading
 class Table(dict):
     def __init__(self, name): self.name = name
     def __reduce__(self): return Table, (), vars(self)
+class Handle:
+    def __reduce__(self): return int, (f"process {id(self)}",)
+class Game:
+    def __init__(self): self.emulator, self.turns = ctypes.pointer(ctypes.c_int()), 0
+    def step(self): self.turns += 1
+    reset = render = step
 class Monitor:
     def __init__(self):
         self.steps, self.thread = 0, threading.Thread(target=threading.Event().wait, daemon=True)
@@ -196,6 +202,45 @@ def test_restored_cell_that_raises_is_rebuilt_next(nb):
     assert nb.run("%reitos continue", "error").reply["ename"] == "OSError"
     assert "Running the set-up again" in nb.shown(nb.run("%reitos continue"))
     assert nb.value("i") == "4"
+
+
+LEARNING = """for epoch in range(2):
+    for i in range(4):
+        loss = weights[0] = weights[0] + random.random() + ({} is None)
+        save_if(epoch == 1 and i < 2, f'save-{{i}}'); kill_if(epoch == 1 and i == 2)"""
+
+
+def assert_learned(nb, result):
+    generator, weight = random.Random(1), 0.0
+    for _ in range(8):
+        weight += generator.random()
+    assert nb.value("weights[0]") == repr(weight) and "Verified" not in nb.shown(result)
+
+
+def test_environment_starts_again_and_the_weights_stay(nb):
+    nb.run("import things\nrandom.seed(1); weights, game = [0.0], things.Game()")
+    nb.calm(compared=False)
+    nb.run_until_killed(LEARNING.format("(game.step() or 0)"))
+    result = nb.run("%reitos continue")
+    assert re.search("Continuing .* The order of samples will differ", nb.shown(result))
+    assert_learned(nb, result)
+    assert nb.value("game.turns") == "2"
+
+
+def test_floor_follows_in_the_same_set_up(nb):
+    nb.run("random.seed(1); weights, link = [0.0], None")
+    nb.run_until_killed(LEARNING.format("link").replace(
+        "        loss =", "        link = link or socket.socket()\n        loss ="))
+    result = nb.run("%reitos continue")
+    assert "The saved state of `link` was not loaded" in nb.shown(result)
+    assert_learned(nb, result)
+
+
+def test_floor_follows_a_load_that_has_failed(nb):
+    nb.run("import things\nrandom.seed(1); weights = [0.0]")
+    nb.run_until_killed("handle = things.Handle()\n" + LEARNING.format("handle"))
+    assert "Continue again" in nb.run("%reitos continue", "error").reply["evalue"]
+    assert_learned(nb, nb.run("%reitos continue"))
 
 
 def test_cells_that_shared_a_lost_save_run_again(nb):

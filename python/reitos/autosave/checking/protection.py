@@ -57,7 +57,7 @@ WAIT_CODES = BUSY_CODES - LONG_STEP_CODES | {"waiting-for-ranks", "waiting-for-s
 LASTING_CODES = {"value-unsaved", "state-unsaved", "reading-standard-input", "distributed-without-launcher",
                  "distributed-not-recorded"}
 # After these reasons for rebuilding, later attempts are rebuilt too.
-DISTRUST_CODES = {"restoring-fails", "restoring-differs", "restoring-raised"}
+DISTRUST_CODES = {"restoring-fails", "restoring-differs", "restoring-raised", *ways.FLOOR_CODES}
 LOAD_FAILURE_CODES = {"needed-variable-not-restored", "loops-not-restored"}
 
 
@@ -142,8 +142,8 @@ class Protection:
         execution = self._execution
         gaps, why = execution.gaps, self._rebuilding.reason
         if gaps:
-            why = gaps.why
-            if len(gaps.names) > 1:
+            why = why if ways.is_floor(why) else ways.describe_need(gaps)
+            if len(gaps.names) > 1 and not ways.is_floor(why):
                 why = message("gaps-named", why=why, names=abridged(list(gaps.names)))
             execution.loaded = Verdict(UNCHECKED, ways.name_cells(why, gaps.cells), rebuilds=True)
             if not self._rebuilding.reason:
@@ -352,6 +352,8 @@ class Protection:
     def _needs_storing(self, found: Verdict | None) -> bool:
         if found is None or found == self._stored:
             return False
+        if self._rebuilding.reason:  # the file may have the failure that has led to this way
+            return True
         return found.state != UNCHECKED or self._has_lasted()  # short runs are spared the file
 
     def _update(self) -> None:

@@ -16,7 +16,9 @@ from reitos.wording.messages import has_code, message, reason_of
 TIMEOUT_CODES = {"rank-absent", "rank-load-timeout", "rank-store-timeout", "launcher-unreachable"}
 OTHER_COMMAND_CODES = {"saved-without-launcher"}
 CAUSE_CODES = {"needed-variable-not-restored", "loops-not-restored", "present-variable-not-restored",
-               "position-differs", "old-position-differs", "process-groups-not-restored", "rebuild-failed"}
+               "position-differs", "old-position-differs", "process-groups-not-restored", "rebuild-failed",
+               "no-way-left"}
+WAY_LEFT_CODES = {"rebuild-try-floor"}
 
 
 def may_pass(failure: Exception | str) -> bool:
@@ -36,7 +38,7 @@ def is_lasting(failure: Exception | str) -> bool:
 
 def find_cause(failure: str) -> str | None:
     """Returns why the savepoint does not load, if that is why a cell cannot continue. It follows "because"."""
-    if not isinstance(failure, Note) or not is_lasting(failure):
+    if not isinstance(failure, Note) or not is_lasting(failure) or has_code(failure, WAY_LEFT_CODES):
         return None
     if failure.code in CAUSE_CODES:
         return failure

@@ -185,7 +185,7 @@ def is_computed_in(level: Level, loop: ast.stmt) -> bool:
                                                type(frame_reader.value_of(level.frame, "self"))):
         return True
     words = set(re.findall(r"\w+", ast.unparse(loop)))
-    return any(each.name in words for each in _candidates(level.map.body))
+    return "backward" in words or any(each.name in words for each in _candidates(level.map.body))
 
 
 def _is_left_by_one_loop(body: Body, variable: str) -> bool:

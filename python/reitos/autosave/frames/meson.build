@@ -8,6 +8,7 @@ module_files = files(
   'displays.py',
   'lightning_display.py',
   'live_counters.py',
+  'loop_counts.py',
   'loss.py',
   'module_texts.py',
   'position.py',

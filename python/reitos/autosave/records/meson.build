@@ -3,6 +3,7 @@ module_files = files(
   'command.py',
   'fork_point.py',
   'history.py',
+  'ladder.py',
   'markers.py',
   'savepoint.py',
   'verdict.py',

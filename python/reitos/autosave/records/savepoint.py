@@ -10,7 +10,7 @@ because what was read is never stored again: each savepoint is described anew.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files.stored import SavedInputs, Written, select_fields
@@ -21,6 +21,7 @@ from reitos.wording.messages import coded, from_record, to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.clocks.moments import Moment
+    from reitos.autosave.frames.loop_counts import Counts
     from reitos.autosave.frames.position import Position
 
 # The fields of SavedCell that hold none of the program's objects, so that they load before its set-up has run.
@@ -55,6 +56,14 @@ class Details:
     undo_log: str  # the name of its log; empty in a snapshot and in older savepoints
     ranks: dict[str, Any] | None  # the round in which a job's ranks took it; see RankProcess.describe()
     run: dict[str, Any]  # of a script, with a copy of its run file; see describe_run() in script/back/choice.py
+    _: KW_ONLY
+    loop_counts: Counts | None = None  # only in a training; see frames/loop_counts.py
+    work_s: float = 0  # how long the run had worked, over all its attempts
+
+    @property
+    def trains(self) -> bool:
+        """Whether its loop changes weights. Savepoints of 0.6.0 and earlier do not say."""
+        return self.loop_counts is not None
 
     @staticmethod
     def from_record(version: dict[str, Any]) -> Details | None:
@@ -77,7 +86,9 @@ class Details:
             first_unsaved=record.get("first_unsaved"),
             undo_log=record.get("undo_log", ""),
             ranks=record.get("ranks"),
-            run=record.get("run", {}))
+            run=record.get("run", {}),
+            loop_counts=record.get("loop_counts"),
+            work_s=record.get("work_s", 0))
 
     def to_record(self, progress: dict[str, Any]) -> dict[str, Any]:
         """Returns the field `autosave`. `progress` has its further entries, which are only displayed."""
@@ -93,6 +104,8 @@ class Details:
             "undo_log": self.undo_log,
             "ranks": self.ranks,
             "run": self.run,
+            "loop_counts": self.loop_counts,
+            "work_s": self.work_s,
             **progress}
         return {"resumable": self.obstacle is None, "obstacle": self.obstacle,
                 "where": self.where, "where_message": to_record(self.where),

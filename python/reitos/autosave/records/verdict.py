@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from reitos.autosave.records import ways
 from reitos.state.common.continue_options import REBUILD
 from reitos.wording.messages import from_record, has_code, message, to_record
 
@@ -51,6 +52,8 @@ class Verdict(NamedTuple):
     def describe(self) -> str:
         if self.state == CHECKED:
             return message("protection-checked", where=self.where)
+        if self.rebuilds and ways.is_floor(self.why):
+            return message("protection-by-floor", why=self.why)
         if self.rebuilds:
             return message("protection-by-rebuilding", why=self.why)
         if self.state == UNCHECKED:

@@ -1,4 +1,4 @@
-"""The two ways of continuing, what a savepoint says about them, and the order in which they are tried."""
+"""What a savepoint says about the ways of continuing. ladder.py decides in which order they are tried."""
 
 from __future__ import annotations
 
@@ -6,8 +6,12 @@ from typing import Any, NamedTuple, cast
 
 from reitos.state.common import continue_options
 from reitos.state.common.continue_options import REBUILD, RESTORE
+from reitos.state.common.restored import abridged
 from reitos.wording.losses import Note
-from reitos.wording.messages import from_record, message, to_record
+from reitos.wording.messages import from_record, has_code, message, to_record
+
+FLOOR = "floor"  # the way after RESTORE and REBUILD; it is stored, but is no word of REITOS_CONTINUE
+FLOOR_CODES = {"only-floor"}
 
 
 class Gaps(NamedTuple):
@@ -71,11 +75,18 @@ def is_allowed(way: str) -> bool:
     return not forced or way in forced
 
 
-def list_ways(has_gaps: bool, distrusts_restoring: bool) -> list[str]:
-    """Returns the ways to try for one savepoint, in their order. The list may be empty."""
-    ways = [RESTORE, REBUILD]
-    if has_gaps:
-        ways = [REBUILD]
-    elif distrusts_restoring:
-        ways = [REBUILD, RESTORE]
-    return list(filter(is_allowed, ways))
+def describe_need(gaps: Gaps) -> str:
+    """Returns why a savepoint with these gaps is rebuilt. Only the floor gives fresh feeders their counts."""
+    if gaps.feeders:
+        return message("only-floor", why=message("feeders-unsaved", names=abridged(gaps.feeders)))
+    return gaps.why
+
+
+def describe_losses(gaps: Gaps) -> str:
+    """Returns what continuing would lose, after "because", or an empty string."""
+    return message("continuing-loses", names=abridged(gaps.losses)) if gaps.losses else ""
+
+
+def is_floor(why: str) -> bool:
+    """Returns whether this reason for rebuilding is one for the floor."""
+    return has_code(why, FLOOR_CODES)

@@ -42,7 +42,8 @@ from reitos.wording.messages import message
 def describe_run(file: RunFile) -> dict[str, Any]:
     """Returns the run file for the record of a savepoint, as JSON text, because a name need not be UTF-8."""
     record = {**file.record, "arguments": masked(file.record["arguments"]), "saved_on": os.uname().nodename}
-    record.pop("kept", None)  # it serves only this machine's run file
+    for name in "kept", "failed_ways", "own_error":  # they serve only this machine's run file
+        record.pop(name, None)
     command = record.pop("command", None)  # the next attempt writes it again
     if command:
         record["place"] = of_job.place_of(command)

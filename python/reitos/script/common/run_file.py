@@ -121,7 +121,7 @@ class RunFile:
     def keep_run(self) -> None:
         """Makes the present run the kept one of the run that begin() starts."""
         if self.earlier:
-            passing = "kept", "load_failure", "unfinished_loads"
+            passing = "kept", "load_failure", "unfinished_loads", "failed_ways"
             self._kept = {name: value for name, value in self._record.items() if name not in passing}
 
     def try_kept(self) -> None:

@@ -2,10 +2,12 @@
 
 The normal path: Run calls watch() before it loads, and finish() follows before any file changes. A load that
 raises an exception or crashes in between replaces the program with execve(), so nothing of it remains. The next
-program tries the other way of continuing (autosave/records/ways.py), and the one after it the previous
-savepoint. The last starts from the first line, with the files as the last attempt left them. A run that has
-loaded, but differs from its witness, is replaced in the same way. A rank that fails says so in the launcher's
-store, and the others follow.
+programs try the other ways of continuing (autosave/records/ladder.py), and then the previous savepoint. The
+last starts from the first line, with the files as the last attempt left them. A rank that fails says so in the
+launcher's store, and the others follow.
+
+A way has also failed if the run raises an exception before its next savepoint. The run file records that, until
+the next savepoint or an edit. If the first attempt had passed that step, the program is replaced at once.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
@@ -25,6 +27,7 @@ import json
 import os
 import re
 import sys
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -33,10 +36,11 @@ from reitos.script.common import origin as origins
 from reitos.script.common.origin import Origin
 from reitos.script.common.run_file import PYTHON, RunFile
 from reitos.wording import losses
-from reitos.wording.messages import from_record, message, to_record
+from reitos.wording.messages import from_record, has_code, message, to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.files.checks.evidence import Gather
+    from reitos.autosave.records.ladder import Ladder
     from reitos.autosave.saving.timeline.savepoints import Autosave
     from reitos.kernel.keeper import Keeper
     from reitos.script.exchange.meeting import Meeting
@@ -47,6 +51,7 @@ KILLS_MAX = 3  # in a row, while loading; a single one is more likely a preempti
 POLL_S = 0.2
 LOST_RANK = re.compile(r"gloo|nccl|torch\.distributed\.Dist|by peer", re.IGNORECASE)  # another rank has ended
 RESTORE, REBUILD = "restore", "rebuild"  # as in continue_options.py, which needs the extension
+CHANGE_CODES = {"rebuild-changed"}
 
 
 @dataclass
@@ -58,10 +63,8 @@ class Failures:
     children: list[int] = field(default_factory=list)  # those of Origin
     alarm: str = ""  # the key at which the other ranks of the last program learn of a failure
     programs: int = 0  # how many there were
-    ways: list[str] = field(default_factory=list)  # those left for the same savepoint
-    last_why: dict[str, Any] = field(default_factory=dict)  # the message of the failure that has left them
-    has_rebuilt: bool = False  # a set-up may be slow, so a command runs it for one savepoint only
-    has_loaded: bool = False  # one of them has loaded the savepoint, and then differed
+    failed: dict[str, Any] = field(default_factory=dict)  # for the present savepoint: each way's message
+    doubt: dict[str, Any] = field(default_factory=dict)  # the message of a restored run that has differed
 
 
 def take_failures() -> Failures:
@@ -72,6 +75,10 @@ def take_failures() -> Failures:
     failures = Failures(**json.loads(text))
     origins.reap_children(failures.children)
     return failures
+
+
+def _read_times(paths: Iterable[str]) -> dict[str, int]:
+    return {path: os.stat(path).st_mtime_ns for path in paths if os.path.exists(path)}
 
 
 class Fallback:
@@ -89,6 +96,8 @@ class Fallback:
         self._kills = 0  # of earlier attempts
         self._ways: list[str] = []  # for the chosen savepoint: the present one, and those after it
         self._earlier = Failures()  # `failures`, also after forget()
+        self._stored: dict[str, Any] = {}  # as Failures.failed, from earlier commands
+        self._has_raised = False  # the present way has failed after its load
         keeper.files.rewinding.subscribe(self.finish)
         keeper.files.rewinding.subscribe(file.confirm_kept)
 
@@ -100,8 +109,9 @@ class Fallback:
         self._kills = record.get("unfinished_loads", 0)
         if self.is_allowed and "load_failure" in record:
             self.failures = Failures(SAVEPOINTS_TRIED, record["load_failure"])
-        elif self.is_allowed and "restore_failure" in record and self.origin is None:
-            self.failures = Failures(ways=[REBUILD], last_why=record["restore_failure"])
+        stored = record.get("failed_ways")
+        if self.is_allowed and stored and _read_times(stored["code"]) == stored["code"]:
+            self._stored = stored["ways"]
 
     @property
     def is_exhausted(self) -> bool:
@@ -126,10 +136,8 @@ class Fallback:
     def _find_distrust(self, found: Autosave) -> str:
         """Returns why the savepoint should rather be rebuilt than restored, or an empty string."""
         from reitos.autosave.records.verdict import FAILED
-        if found.gaps:
-            return found.gaps.why
-        if self.failures.ways:
-            return from_record(self.failures.last_why)
+        if self.failures.doubt:
+            return from_record(self.failures.doubt)
         if failure := self._file.record.get("restore_failure"):
             return from_record(failure)
         verdict = found.find_verdict()
@@ -137,24 +145,18 @@ class Fallback:
             return message("restoring-fails", why=verdict.why)
         return verdict.why if verdict and verdict.rebuilds else ""
 
+    def _list_ways(self, found: Autosave, gather: Gather) -> Ladder:
+        from reitos.autosave.records import ladder
+        failed = {way: from_record(why) for way, why in (self._stored | self.failures.failed).items()}
+        return ladder.list_ways(found, self._find_distrust(found), failed, self.is_allowed, gather)
+
     def choose_way(self, found: Autosave, gather: Gather) -> str:
         """Returns why to rebuild the savepoint, or an empty string to restore it. All ranks must call it."""
-        from reitos.autosave.records import ways
-        failures = self.failures
-        why = self._find_distrust(found)
-        post = {"why": to_record(why), "gaps": bool(found.gaps), "ways": failures.ways}
-        posts = [json.loads(each) for each in gather("way", [json.dumps(post)])]
-        why = why or next(filter(None, (from_record(each["why"]) for each in posts)), "")
-        self._ways = ways.list_ways(any(each["gaps"] for each in posts), bool(why))
-        if left := next(filter(None, (each["ways"] for each in posts)), None):
-            self._ways = left
-        elif failures.has_rebuilt:
-            self._ways = [way for way in self._ways if way != REBUILD]
+        ladder = self._list_ways(found, gather)
+        self._ways = ladder.ways
         if self._is_watching and self.origin:
             self._prepare(message("load-crashed"))
-        if self._ways[:1] != [REBUILD]:
-            return ""
-        return why or message("rebuilding-chosen")
+        return ladder.rebuilds_because
 
     def admits(self, found: Autosave, gather: Gather) -> bool:
         """Returns whether to load this savepoint. If not, it calls start_plainly(). All ranks must call it.
@@ -162,7 +164,6 @@ class Fallback:
         The command takes neither the previous savepoint nor a kept one unasked if that displaces newer work.
         """
         from reitos.autosave.files.checks import newer_work
-        from reitos.autosave.records import ways
         if not self.is_allowed:
             return True
         files = self._keeper.files
@@ -171,11 +172,13 @@ class Fallback:
             if paths := newer_work.find_written_since(found.undo_log, files, since_ns, gather):
                 self.start_plainly(message("kept-savepoint-passed", files=newer_work.list_files(paths)))
                 return False
+        ladder = self._list_ways(found, gather)
+        if not ladder.ways:
+            self.start_plainly(ladder.why)
+            return False
         if not self.failures.count:
             return True
-        needs_set_up = bool(found.gaps) or not ways.is_allowed(RESTORE)
-        has_no_way = gather("no way", ["yes"] * (needs_set_up and self.failures.has_rebuilt))
-        if has_no_way or newer_work.has_newer_state(found.undo_log, files, gather):
+        if newer_work.has_newer_state(found.undo_log, files, gather):
             self.start_plainly()
             return False
         report(message("previous-savepoint-tried", why=from_record(self.failures.why)))
@@ -231,10 +234,15 @@ class Fallback:
         if not self._is_watching:
             return
         why = self._tell_other_ranks(why)
-        if self.origin is None and self._meeting and self._ways[:1] == [REBUILD] and LOST_RANK.search(why):
+        if self._stored and has_code(why, CHANGE_CODES):  # which may have repaired what they raised
+            self._ways += self._stored
+            self._stored = {}
+            self._update(failed_ways=None)
+        is_set_up = bool(self._ways) and self._ways[0] != RESTORE
+        if self.origin is None and self._meeting and is_set_up and LOST_RANK.search(why):
             return  # that says nothing about the savepoint, so the next attempt tries it again
-        if self.origin is None and self._ways == [RESTORE, REBUILD]:
-            self._update(restore_failure=to_record(message("restoring-fails", why=why)))
+        if self.origin is None and self._ways[1:]:
+            self._store_failure(self._describe(why))
             raise Refused(message("next-attempt-rebuilds", why=why))
         if self.origin is None:
             self._update(load_failure=to_record(why))
@@ -251,41 +259,50 @@ class Fallback:
         except OSError:  # the others have lost the store too
             return why
 
+    def _describe(self, why: str) -> str:
+        """Returns why the present way has not loaded, as the reason for taking the next."""
+        return message("restoring-fails", why=why) if self._ways[:1] == [RESTORE] else why
+
+    def _store_failure(self, why: str) -> None:
+        """Keeps later commands from taking the present way, unless the code changes."""
+        from reitos.state.common.user_code import own_modules
+        paths = [getattr(sys.modules.get(name), "__file__", None) for name in ("__main__", *own_modules)]
+        self._stored = {**self._stored, self._ways[0]: to_record(why)}
+        self._update(failed_ways={"ways": self._stored, "code": _read_times(filter(None, paths))})
+
     def _prepare(self, why: str) -> None:
         """Prepares the program that follows if the present way fails to load."""
-        failures, left = self.failures, self._ways[1:]
-        self._prepare_restart(replace(
-            failures, count=failures.count + (not left), why=failures.why or to_record(why), ways=left,
-            last_why=to_record(message("restoring-fails", why=why))))
+        failures = replace(self.failures, why=self.failures.why or to_record(why))
+        failures.failed = failures.failed | dict.fromkeys(self._ways[:1], to_record(self._describe(why)))
+        if not self._ways[1:]:
+            failures.count += 1
+            failures.failed.pop(RESTORE, None)  # a set-up may be slow, so it runs for one savepoint only
+        self._prepare_restart(failures)
 
     def _prepare_restart(self, following: Failures) -> None:
         assert self.origin is not None
         following = replace(following, children=sorted(self.origin.children), programs=following.programs + 1,
-                            alarm=self._meeting.alarm if self._meeting else "",
-                            has_rebuilt=following.has_rebuilt or self._ways[:1] == [REBUILD])
+                            alarm=self._meeting.alarm if self._meeting else "")
         self.origin.prepare_restart({VARIABLE: json.dumps(asdict(following))})
 
     # ---- after the load ----
 
-    def on_difference(self, text: str, has_gaps: bool) -> None:
-        """Replaces a program whose repeated steps differ, unless nothing better is left. `text` says how.
+    def on_difference(self, text: str) -> None:
+        """Replaces a program whose repeated steps have raised an exception, or differ. `text` says how.
 
-        A restored run is rebuilt, and returns to restoring if that fails. A run with gaps starts plainly, since
-        the difference may be what they have lost. Ranks run on, because some may have finished already.
-        Their next attempt is rebuilt.
+        A restored run that differs is rebuilt, and returns to restoring if that fails. Any other goes on. So do
+        ranks, because some may have finished already. Their next attempt is rebuilt.
         """
-        from reitos.state.common import continue_options
         earlier = self._earlier
         why = to_record(message("restoring-differs", result=text.rstrip(".")))
         if self._meeting and self._ways[:1] == [RESTORE]:
             self._update(restore_failure=why)
         if not self.is_allowed or self.origin is None or self._meeting or self.origin.find_obstacle():
             return
-        if has_gaps and continue_options.INEXACT not in continue_options.chosen():
-            why = to_record(message("rebuilt-run-differs", result=text.rstrip(".")))
-            self._prepare_restart(replace(earlier, count=SAVEPOINTS_TRIED, why=why, ways=[]))
-        elif self._ways == [RESTORE, REBUILD] and not earlier.has_loaded:
-            self._prepare_restart(replace(earlier, ways=[REBUILD, RESTORE], last_why=why, has_loaded=True))
+        if self._has_raised:
+            self._prepare_restart(replace(earlier, failed=earlier.failed | self._stored))
+        elif self._ways[:2] == [RESTORE, REBUILD] and not earlier.doubt:
+            self._prepare_restart(replace(earlier, doubt=why))
         else:
             return
         for stream in sys.stdout, sys.stderr:
@@ -293,12 +310,35 @@ class Fallback:
                 stream.flush()
         origins.restart_as_prepared()
 
-    def on_error(self, error: str) -> None:
-        """Makes the next command rebuild, if this attempt was restored. It may lack what has raised `error`."""
+    def on_savepoint(self) -> None:
+        """Forgets what has failed for the last savepoint."""
+        if self._file.record.keys() & {"failed_ways", "own_error"}:
+            self._stored = {}
+            self._update(failed_ways=None, own_error=None)
+
+    def on_error(self, error: str, has_progressed: bool) -> str:
+        """Holds an exception against the present way. Returns why no way is left, if so.
+
+        The attempt that has taken the savepoint may have raised the same kind of exception. That is the
+        program's own if that attempt ran from the first line, and never a reason to start over.
+        """
         if self._meeting and LOST_RANK.search(error):
-            return
+            return ""
+        why = message("rebuilt-run-raised", error=error)
         if self._ways[:1] == [RESTORE]:
-            self._update(restore_failure=to_record(message("restoring-raised", error=error)))
+            why = message("restoring-raised", error=error)
+            self._update(restore_failure=to_record(why))
+        kind = error.partition(":")[0]
+        if has_progressed:
+            self._update(own_error={"kind": kind, "had_continued": bool(self._ways)})
+        if has_progressed or not self._ways or not self.is_allowed:
+            return ""
+        own = self._file.record.get("own_error", {})
+        if own.get("kind") == kind and not (own["had_continued"] and self._ways[1:]):
+            return ""
+        self._has_raised = True
+        self._store_failure(why)
+        return "" if self._ways[1:] else why
 
     def _poll(self) -> None:
         """For the timer's thread, because the main one may be waiting for the rank that has failed."""

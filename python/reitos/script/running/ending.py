@@ -26,6 +26,7 @@ from reitos.state.common.record import Cell, text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
+from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message
 
 if TYPE_CHECKING:
@@ -137,6 +138,8 @@ class Ending:
             return
         if why := self._await_mirror():
             report(message("savepoint-not-mirrored", why=why))
+        elif code_of(execution.failure) == "no-way-left":
+            report(message("no-way-for-command", why=execution.failure))
         elif execution.failure:
             report(message("command-may-not-continue", time=execution.time, why=execution.failure))
         elif ranks:

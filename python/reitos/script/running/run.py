@@ -11,6 +11,7 @@ from __future__ import annotations
 import ast
 import atexit
 import contextlib
+import errno
 import io
 import os
 import re
@@ -566,7 +567,7 @@ class Run:
     def _on_difference(self, result: Verification) -> None:
         cell = self._keeper.running_cell
         if cell and not cell.applied_changes and not is_out_of_memory(sys.exc_info()[1]):
-            self.fallback.on_difference(result.text, bool(cell.rebuilding.reason and cell.execution.gaps))
+            self.fallback.on_difference(result.text)
 
     # ---- running ----
 
@@ -581,6 +582,15 @@ class Run:
             cell.rebuilding.give_up(message("rebuild-raised", error=text_of(error), place=_place_of(error)))
         else:
             cell.rebuilding.give_up(message("rebuild-exited"))
+
+    def _review_error(self, cell: RunningCell, error: BaseException) -> None:
+        """Decides whether the way in which the run has continued is to blame. It may replace the process."""
+        is_external = is_out_of_memory(error) or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT)
+        if self.error and not self._keeper.is_forked and not is_external:
+            has_progressed = cell.execution.has_progressed or bool(cell.applied_changes)
+            if why := self.fallback.on_error(self.error, has_progressed):
+                cell.protection.on_failed_continuation(message("no-way-left", why=why))
+        cell.witness.on_error(error)
 
     def execute(self, code: types.CodeType) -> None:
         try:
@@ -601,10 +611,7 @@ class Run:
                 self.error = failures.describe(error)
                 run_identity.withdraw_offer(self._file)
             if (cell := self._keeper.running_cell) and not failures.has_killed_worker(error):
-                cell.witness.on_error(error)
-            is_external = is_out_of_memory(error) or failures.has_killed_worker(error)
-            if self.error and not self._keeper.is_forked and not is_external:
-                self.fallback.on_error(self.error)
+                self._review_error(cell, error)
             self.status.note_error(error)
             self._script.hide_our_frames()
             raise
@@ -641,6 +648,7 @@ class Run:
 
     def _on_savepoint(self) -> None:
         run_identity.note_savepoint(self._file, self._keeper.running_cell)
+        self.fallback.on_savepoint()
         self._savepoints += 1
         self._signals.on_savepoint()
         cell = self._keeper.running_cell

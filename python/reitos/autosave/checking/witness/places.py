@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import ast
 import functools
-import itertools
-import operator
 import types
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from reitos.autosave.frames import call_stack, progress
+from reitos.autosave.frames import call_stack, loop_counts, progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.frames import comprehensions, frame_reader
 from reitos.state.frames.syntax import Body, walk_scope
@@ -22,8 +20,6 @@ from reitos.state.objects import attributes
 
 TOP_LEVEL = "<module>"
 CACHED = 256
-SIZED_ITERATORS = {*call_stack.COUNTING_ITERATORS, type(reversed([0])), type(iter(range(1 << 64))),
-                   type(iter({0: 0})), type(iter({0: 0}.values())), type(iter({0: 0}.items()))}
 
 Loop = ast.For | ast.While
 Position = tuple[int, ...]
@@ -103,22 +99,6 @@ def has_countable_passes(levels: list[Level]) -> bool:
     return loop.body[0].lineno > (header.end_lineno or 0)
 
 
-def _count_items(iterator: Any) -> int | None:
-    """Returns a number that grows with each item that the iterator yields, if it keeps one."""
-    kind = type(iterator)
-    if kind in SIZED_ITERATORS:
-        return -operator.length_hint(iterator)  # a restore may replace it by one over the remaining items
-    if kind is enumerate:
-        return int(iterator.__reduce__()[1][1])
-    if kind is zip:
-        counts = map(_count_items, iterator.__reduce__()[1])
-        return next((count for count in counts if count is not None), None)
-    if kind is itertools.count:
-        text = repr(iterator)[len("count("):-1]
-        return int(text) if text.isdecimal() else None
-    return progress.batches_taken(iterator)
-
-
 def _is_increment(node: ast.AST) -> bool:
     if not isinstance(node, ast.AugAssign) or not isinstance(node.op, ast.Add):
         return False
@@ -177,7 +157,7 @@ def position_of(levels: list[Level]) -> Position | None:
         loops = [node for node in path if isinstance(node, (ast.For, ast.While))]
         iterators = level.stack().iterators if loops else {}
         for loop in loops:
-            count = _count_items(iterators.get(loop))
+            count = loop_counts.count_items(iterators.get(loop))
             if count is None:
                 count = _read_counter(level.frame, loop)
             if count is not None:

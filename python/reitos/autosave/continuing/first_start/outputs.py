@@ -259,6 +259,12 @@ class FirstStart:
         if broken := open_logs.settle_writers(view, self._diversion.descriptors.native):
             raise NotResumable(message("set-up-writer-not-continued", files=_list(broken)))
 
+    def close(self) -> None:
+        """Shows the real files to a kernel that lives on after abandon()."""
+        diversion, self._diversion = self._diversion, None
+        if diversion is not None and not self._has_arrived:
+            diversion.stop()
+
     def _was_removed(self, path: str) -> bool:
         return not self._removed.isdisjoint(with_parents(path))
 

@@ -18,6 +18,8 @@ that read, pair and load objects are in autosave/walk.
 5. frames.py writes the running frames. If the savepoint lies deeper, following/copies.py re-enters the rest.
 6. The files return to the savepoint, and the witness checks the repeated steps.
 
+The *floor* is the last resort of a training. floor_route.py and floor.py replace the rules of steps 2 to 4.
+
 Nothing changes before step 4. After any failure, a script replaces its process and takes the next way
 (script/recovery/fallback.py). A notebook first runs earlier cells, and cannot replace its process: see
 notebook.py, notebook_gaps.py and notebook_way.py. docs/internals/rebuilding.md has the rules.

@@ -4,6 +4,8 @@ begin() runs before the program's first line. It checks what has changed (change
 without running anything, and starts to follow the program. The follower then calls arrive() at the savepoint's
 loops. That pairs the objects, and if the set-up is complete, loads the savepoint and returns the files.
 
+The floor takes the same steps, with its own rules for the route (floor_route.py) and the objects (floor.py).
+
 Until then the cell takes no savepoints. A failure of begin() raises NotResumable, as one of a restore does. A
 later one goes to `cell.rebuilding.give_up`, which does not return.
 """
@@ -12,6 +14,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import math
 import os
 from collections.abc import Iterator
 from typing import Any, NoReturn
@@ -27,8 +30,10 @@ from reitos.autosave.continuing.corrections.running_loops import TOP_LEVEL, prog
 from reitos.autosave.continuing.first_start.outputs import FirstStart
 from reitos.autosave.continuing.following import copies
 from reitos.autosave.continuing.rebuild.changes import Changes
+from reitos.autosave.continuing.rebuild.floor import FloorLoader, FloorPairing
+from reitos.autosave.continuing.rebuild.floor_route import FloorFollower, Loops
 from reitos.autosave.continuing.following.follower import Follower
-from reitos.autosave.continuing.rebuild.frames import Frames
+from reitos.autosave.continuing.rebuild.frames import Frames, cut_to_running
 from reitos.autosave.continuing.rebuild.process import ProcessState
 from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.files.checks import evidence
@@ -48,7 +53,7 @@ from reitos.autosave.walk import graph, loading
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing
 from reitos.autosave.walk.pairs import Mismatch
-from reitos.state.common import continue_options, names
+from reitos.state.common import continue_options, deviations, names
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
@@ -63,6 +68,7 @@ from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message, reason_of
 
 POLL_S = 2
+ADVANCE_MIN_S = 60  # for each iterator of the floor, besides the time that the run has worked
 
 
 def _read_steps(frames: dict[str, Any]) -> list[RouteStep]:
@@ -99,6 +105,9 @@ class Attempt:
         self._corrections = corrections
         self._changes: Changes | None = None  # if the attempt can take any
         self._is_edited = cell.source != autosave.source
+        self._floor: Loops | None = None  # if it is the floor
+        # A notebook cannot replace its process, so it takes the floor in the same set-up if nothing is loaded.
+        self.may_take_floor = False
 
         # Set by begin().
         self._running: SavedCell  # only its PLAIN_FIELDS
@@ -129,10 +138,13 @@ class Attempt:
         """
         cell, autosave = self._cell, self._autosave
         frame_reader.require_supported_interpreter()
+        if ways.is_floor(why):
+            self._take_floor()
         if self._is_edited and self._corrections is None:
             raise NotResumable(message("rebuild-failed", why=message("rebuild-changed", what="its code")))
         plan = ChangePlan(autosave.version, autosave.where)
         file_guard.check_exactness(plan, autosave.caveat)
+        file_guard.check_exactness(plan, autosave.gaps and ways.describe_losses(autosave.gaps))
         file_guard.check_newer_work(plan, cell.execution, autosave)
         self._read_outline()
         assert self._running.written is not None
@@ -142,7 +154,10 @@ class Attempt:
         self._check(plan)
         self._verifier = Verifier(cell.context, autosave, cell.witness.store, cell.witness.report,
                                   cell.stop_at_boundary)
-        self._follower = Follower(self._steps, cell.code, self)
+        if self._floor:
+            self._follower = FloorFollower(self._steps, cell.code, self, self._floor)
+        else:
+            self._follower = Follower(self._steps, cell.code, self)
         self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
@@ -150,6 +165,14 @@ class Attempt:
         if cells:
             self._notes.append(message("earlier-cells-ran", cells=ways.describe_cells(cells)))
         cell.host.timer.call_soon(cell.host.timer.call_later, POLL_S, self._on_timer)
+
+    def _take_floor(self) -> None:
+        # An iterator may issue collectives, so all ranks must take the same items. Their meeting has a limit.
+        seconds = ADVANCE_MIN_S + self._autosave.work_s
+        if self._cell.execution.gather is not evidence.alone:
+            seconds = math.inf
+        self._floor = Loops(self._autosave.loop_counts or [], seconds)
+        self._corrections = None
 
     def _read_outline(self) -> None:
         with self._image() as image:
@@ -230,6 +253,10 @@ class Attempt:
             self._cell.rebuilding.fail(message("real-set-up-failed", why=why))
         self._cell.rebuilding.fail(message("rebuild-failed", why=why))
 
+    def close(self) -> None:
+        """Call it once a cell that has given up has ended."""
+        self._outputs.close()
+
     def on_other_route(self, why: str) -> NoReturn:
         """Ends the set-up at once, so that it cannot turn into a whole training without savepoints."""
         self.give_up(why)
@@ -238,6 +265,8 @@ class Attempt:
         saved = self._find_progress(step.saved_iterator(loop))
         if saved is not None:
             skip_to(iterator, saved)
+        else:
+            self.may_take_floor = False  # it keeps what the set-up makes of this item
 
     def _find_progress(self, saved: Any) -> int | None:
         """Returns progress_of() for the node of a saved iterator."""
@@ -257,9 +286,15 @@ class Attempt:
 
     def arrive(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
         try:
+            if self._floor:
+                self._floor.advance_all(levels)
             with saving_quietly(), restored_threads.deferred():
-                return self._load(levels, stop, is_last)
+                return self._load(levels, stop, is_last or self._floor is not None)
         except NotResumable as error:
+            if self.may_take_floor and stop is None and not self._floor:
+                self._cell.rebuilding.reason = message("only-floor", why=error)
+                self._take_floor()
+                return self.arrive(levels, stop, is_last)
             self.give_up(reason_of(error))
         except Exception as error:
             self._cell.notices.log_error("cannot load a savepoint into the set-up's objects")
@@ -279,10 +314,16 @@ class Attempt:
         self._require_usable(saved, stored)
         variables = {name: value for name, value in saved.variables.items()
                      if modules.is_variable(name) and name not in CARRIED}
-        frames = Frames(stored, levels, stop, [step.point for step in self._steps])
+        points = [step.point for step in self._steps]
+        pairing = Pairing(saved)
+        if self._floor:
+            pairing = FloorPairing(saved)
+            points = cut_to_running(stored, levels)
+            # The libraries' state stays fresh. Its entries have a space in their names.
+            saved.variables = {name: value for name, value in saved.variables.items() if " " not in name}
+        frames = Frames(stored, levels, stop, points)
         process = ProcessState(saved, namespace, cell.host.ipython)
 
-        pairing = Pairing(saved)
         frames.add_to(pairing, [step.describe() for step in self._steps])
         for name, value in variables.items():
             pairing.add(value, namespace.get(name, ABSENT), name, name not in stored["needs"])
@@ -294,8 +335,9 @@ class Attempt:
         if cell.ranks and not cell.ranks.agree_to_load(is_last):
             return False
 
+        self.may_take_floor = False
         self._outputs.arrive()
-        loader = Loader(pairing, namespace)
+        loader = FloorLoader(pairing, namespace) if self._floor else Loader(pairing, namespace)
         with loader.loading():
             values = {name: loader.slot(variables[name], namespace.get(name, ABSENT)) for name in variables}
             process.load(loader)
@@ -304,14 +346,16 @@ class Attempt:
         deleted = names.find_deleted([cell.source, *names.cell_sources(namespace)])
         for name in deleted - variables.keys() - saved.missing.keys() - ambient.excluded:
             namespace.pop(name, None)
-        self._notes += process.assign() + load_notes.take_notes({}) + self._describe_gaps(pairing)
+        self._notes += process.assign() + load_notes.take_notes({})
+        self._report_fresh_objects(pairing, loader)
         if self._is_edited:
             self._notes += process.restore_ambient()  # first, because the changes may set options
             position = self._apply_changes(position)
             frames.correct(position)
         self._notes += Downtime(cell.host, cell.source, self._autosave.count,
                                 self._running.clocks).skip(position, is_edited=self._is_edited)
-        self._notes += workers.load(self._running.workers)
+        if not self._floor:
+            self._notes += workers.load(self._running.workers)
         self._running.workers = None  # to free their states
         redirection.restore(position["output"])
         self._return_files(position, loader)
@@ -345,7 +389,8 @@ class Attempt:
         gaps, parameters = self._autosave.gaps, pairing.saved.parameters
         try:
             pairing.complete()
-            pairing.settle_gaps(gaps.kinds if gaps else ())
+            if not self._floor:
+                pairing.settle_gaps(gaps.kinds if gaps else ())
             is_complete = is_last or not parameters or any(id(each) in pairing.pairs for each in parameters)
         except Mismatch:
             if is_last:
@@ -353,11 +398,17 @@ class Attempt:
             is_complete = False
         return is_complete
 
-    def _describe_gaps(self, pairing: Pairing) -> list[str]:
+    def _report_fresh_objects(self, pairing: Pairing, loader: Loader) -> None:
+        """Says where the run goes on with what the set-up has made."""
+        gaps = self._autosave.gaps
+        if gaps and gaps.feeders:
+            deviations.report(message("feeders-start-again", names=abridged(gaps.feeders)))
+        if isinstance(loader, FloorLoader):
+            loader.report(has_named_feeders=bool(gaps and gaps.feeders))
+            return
         paths = [str(path) for path in (*pairing.gaps, *pairing.kept.values())]
-        if not paths or not self._autosave.gaps:
-            return []
-        return [message("rebuilt-with-gaps", paths=abridged(list(dict.fromkeys(paths))))]
+        if paths and gaps and not gaps.feeders:
+            self._notes.append(message("rebuilt-with-gaps", paths=abridged(list(dict.fromkeys(paths)))))
 
     def _return_files(self, position: Position, loader: Loader) -> None:
         cell = self._cell

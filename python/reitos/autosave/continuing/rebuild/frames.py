@@ -39,6 +39,16 @@ def write_variables(frame: types.FrameType, values: Mapping[str, object]) -> Non
             present[0].cell_contents = content
 
 
+def cut_to_running(saved: dict[str, Any], levels: list[Level]) -> list[Point]:
+    """Makes the node of a Position end where the set-up stands, for the floor. Returns the levels' points."""
+    del saved["top_levels"][len(levels):]
+    del saved["functions"][len(levels) - len(saved["top_levels"]):]
+    last = [*saved["top_levels"], *saved["functions"]][-1]
+    last["point"] = levels[-1].point
+    del last["stack"][len(levels[-1].stack().values):]
+    return [level.point for level in levels]
+
+
 class Frames:
     """The saved frames, of which the first are running. `saved` is the node of a Position.
 

@@ -3,6 +3,8 @@ module_files = files(
   'attempt.py',
   'changes.py',
   'environment.py',
+  'floor.py',
+  'floor_route.py',
   'frames.py',
   'notebook.py',
   'notebook_way.py',

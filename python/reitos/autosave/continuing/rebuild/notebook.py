@@ -82,6 +82,7 @@ class CellRebuild:
         self._added: dict[str, Any] = {}  # the variables of later cells, which the savepoint does not have
         self._plan = EarlierCells()
         self._error: RebuildFailed | None = None
+        self._why = ""  # the reason in that
 
     # ---- before anything runs ----
 
@@ -103,6 +104,9 @@ class CellRebuild:
                     self._return_to_start(past, later.head)
             cell.rebuilding.fail = self._fail
             cell.rebuilding.cells = self._plan.counts
+            left = notebook_way.list_ways(autosave, notebook_way.list_failures(autosave)).ways
+            may_restore = continue_options.RESTORE in left and losses.code_of(why) != "restoring-fails"
+            self._attempt.may_take_floor = ways.FLOOR in left and not may_restore
             self._attempt.begin(why, self._plan.counts)
             self._savepoints.live_key = ""
             if present.version and self._plan.counts:
@@ -200,6 +204,7 @@ class CellRebuild:
 
     def _fail(self, why: str) -> NoReturn:
         if self._error is None:
+            self._why = why
             self._error = RebuildFailed(message("cannot-continue", why=why))
             self._cell.pause.stop(self._error)  # which raises it again if a bare `except` swallows it
         raise self._error
@@ -226,8 +231,11 @@ class CellRebuild:
                 rebuilding.give_up(why)
         assert self._error is not None
         rebuilding.is_setting_up = False
+        self._attempt.close()
         with _outside_savepoint():
             self._undo.__exit__(RebuildFailed, self._error, None)
-        if self._autosave.gaps is None and not isinstance(error, KeyboardInterrupt):
-            notebook_way.advise(self._cell, "")
+        # The floor would not help a set-up that raises by itself, and the user may remove the cause.
+        is_own_error = error is not None and not isinstance(error, RebuildFailed)
+        if not isinstance(error, KeyboardInterrupt) and not (is_own_error and self._autosave.gaps):
+            notebook_way.note_failure(self._cell, self._why)
         return losses.join([reason_of(self._error), notebook_way.describe_ways_out(self._autosave)], ". ")

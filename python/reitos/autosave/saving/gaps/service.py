@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable
+from reitos.autosave.frames import progress
 from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
 from reitos.autosave.records.ways import Gaps
@@ -47,6 +48,10 @@ NAMES_MAX = 20
 
 def _abridge(names: list[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(str, names)))[:NAMES_MAX]
+
+
+def _list_loops(levels: list[Level]) -> list[tuple[Level, ast.stmt]]:
+    return [(level, node) for level in levels for node in level.path if isinstance(node, (ast.For, ast.While))]
 
 
 class Rebuilding:
@@ -125,9 +130,16 @@ class Rebuilding:
 
         The witness cannot tell yet, because it only follows a savepoint.
         """
+        return self._trains(*_list_loops(levels)[-1])
+
+    def is_in_training(self, levels: list[Level]) -> bool:
+        """Returns whether any running loop trains, as that of the epochs around a validation does."""
+        if any(map(progress.ask_adapter, levels)):  # a trainer, whose loops may be in other objects' methods
+            return True
+        return any(self._trains(level, loop) for level, loop in _list_loops(levels))
+
+    def _trains(self, level: Level, loop: ast.stmt) -> bool:
         from reitos.autosave.frames import loss
-        level = levels[-1]
-        loop = [node for node in level.path if isinstance(node, (ast.For, ast.While))][-1]
         if not self.step_lines:
             return loss.is_computed_in(level, loop)
         return self.step_lines.get(id(level.frame.f_code)) in range(loop.lineno, (loop.end_lineno or 0) + 1)

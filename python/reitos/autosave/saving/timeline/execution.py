@@ -297,6 +297,7 @@ class Execution:
         self.point: Point | None = None  # of the savepoint that is being taken
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
         self._loss: dict[str, Any] | None = None  # at that boundary
+        self._loop_counts: list[dict[str, list[int]]] | None = None  # likewise, if it is that of a training
         self.divergence: str | None = None  # a clause, for as long as its loss has diverged
         self.loss_name = ""  # the same for all its savepoints
         self.last_taken: tuple[float, dict[str, Any]] | None = None  # the last exact one's time and progress
@@ -389,6 +390,15 @@ class Execution:
         if self._loss:
             self.loss_name = self._loss["name"]
 
+    def note_training(self, levels: list[Level], trains: bool, log: Callable[[str], None]) -> None:
+        """Reads what the floor needs of the savepoint that is about to be taken."""
+        from reitos.autosave.frames import loop_counts
+        self._loop_counts = None
+        try:
+            self._loop_counts = loop_counts.capture(levels) if trains else None
+        except Exception as error:  # the other ways need no counts
+            log(f"cannot count the loops' items: {error!r}")
+
     @property
     def loss(self) -> dict[str, Any] | None:
         """The `name` and `value` that note_boundary() has last read."""
@@ -423,7 +433,9 @@ class Execution:
             first_unsaved=first_unsaved,
             undo_log=log,
             ranks=self.describe_generation(log) if log and self.describe_generation else None,
-            run=self.describe_run())
+            run=self.describe_run(),
+            loop_counts=self._loop_counts if self.counters is not None else None,
+            work_s=round(self.work.seconds))
 
     def capture_files(self) -> Written:
         """Returns the record of files for the savepoint that is being taken."""

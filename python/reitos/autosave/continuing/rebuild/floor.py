@@ -1,0 +1,169 @@
+"""The floor: loads only what a hand-written checkpoint has, and leaves the rest as the set-up made it.
+
+| The fresh value                                                  | Gets                                   |
+| An iterator, loader, queue, environment or progress bar          | Nothing (floor_route.py advances some) |
+| Numbers, records, arrays, weights, optimizers, random generators | The saved value                        |
+| Another object with attributes                                   | These, by the same rules               |
+| A model or a writer that cannot be filled in place               | A copy of the saved one                |
+| Any other object                                                 | Nothing, and is named                  |
+
+What fails to pair or load stays fresh too, and is named. Only a weight or an optimizer fails the way, with a
+Mismatch: a run must never go on from its old position without what it has learned.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import io
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from reitos.autosave import NotResumable
+from reitos.autosave.walk.graph import ATOMS, Gap, Make, Node, SavedState, children_of, is_made
+from reitos.autosave.walk.loading import Loader
+from reitos.autosave.walk.pairing import Pairing, Path
+from reitos.autosave.walk.pairs import Attributes, Mismatch, Pair, Refilled
+from reitos.autosave.walk.protocols import Imported
+from reitos.state.common import deviations
+from reitos.state.common.reach import Traversal
+from reitos.state.common.record import text_of
+from reitos.state.common.reflection import ABSENT, is_a, lookup
+from reitos.state.common.restored import abridged
+from reitos.wording.messages import message
+
+# Each entry lists the attributes by which a kind of class is known.
+SOURCES = ("__iter__ multiprocessing_context", "__iter__ set_epoch dataset", "put_nowait", "reset step render")
+DISPLAYS = "__iter__ set_description", "is_started refresh", "set_live"  # which the set-up has started
+FRESH = *SOURCES, *DISPLAYS, "__next__"
+LEARNERS = "state_dict", "predict", "getrandbits", "random_raw"  # their own __setstate__() is trusted
+REPLACED = *LEARNERS, "close"
+DATA = {*ATOMS, list, dict, set, frozenset}
+LEARNED_TAGS = "tensor", "storage", "optimizer"
+
+
+@functools.cache
+def _is_one_of(kind: type, entries: tuple[str, ...]) -> bool:
+    return any(all(lookup(kind, name) is not None for name in entry.split()) for entry in entries)
+
+
+def _is(value: object, entries: tuple[str, ...]) -> bool:
+    kind: Any = type(value)
+    return _is_one_of(kind, entries)
+
+
+def _stays_fresh(value: object) -> bool:
+    return _is(value, FRESH) and not is_a(value, io.IOBase)
+
+
+def _name_own(paths: list[Path]) -> str:
+    """Lists the paths, except for those within a library's objects, which mean nothing to the user."""
+    names: str = abridged([f"`{path}`" for path in paths if not path.is_in_library])
+    return names
+
+
+class FloorPairing(Pairing):
+    def __init__(self, saved: SavedState) -> None:
+        super().__init__(saved)
+        self.sources: list[Path] = []  # of the loaders, queues and environments
+
+    def _visit(self, saved: Any, live: Any, path: Path) -> None:
+        if id(saved) in self.pairs or id(saved) in self.saved.named:
+            return
+        if _stays_fresh(live):
+            self.pairs[id(saved)] = Pair(saved, live)
+            self.sources += [path] * _is(live, SOURCES)
+            return
+        try:
+            super()._visit(saved, live, path)
+        except Mismatch:
+            raise
+        except Exception:  # noqa: BLE001 - it has no partner then, and FloorLoader decides
+            return
+        if type(self.pairs.get(id(saved))) is Refilled and not _is(live, LEARNERS):
+            self.pairs[id(saved)] = Attributes(saved, live, saved.state if type(saved.state) is dict else {})
+
+    def list_paths(self, keys: set[int]) -> list[Path]:
+        """Returns a path for each of the saved objects with these id()."""
+        return list({id(saved): path for saved, path in reversed(self._slots) if id(saved) in keys}.values())
+
+
+class FloorLoader(Loader):
+    def __init__(self, pairing: Pairing, namespace: dict[str, Any]) -> None:
+        assert isinstance(pairing, FloorPairing)
+        super().__init__(pairing, namespace)
+        self._walk = pairing
+        self._left_out: set[int] = set()  # by id(): the saved objects in whose place the fresh ones stay
+        self._broken: set[int] = set()  # likewise: those that may be half built
+        self._weights = set(map(id, pairing.saved.parameters))
+
+    @contextlib.contextmanager
+    def loading(self) -> Iterator[None]:
+        with super().loading():
+            yield
+        if self._weights and self._weights.isdisjoint(self._loaded):
+            raise Mismatch(message("floor-lacks-weights"))
+
+    def report(self, has_named_feeders: bool) -> None:
+        """Says what is not exact. Call it after loading()."""
+        if not has_named_feeders and self._walk.sources:
+            names = _name_own(self._walk.sources) or message("data-pipeline")
+            deviations.report(message("feeders-start-again", names=names))
+        elif not has_named_feeders:
+            deviations.report(message("only-learned-state"))
+        if names := _name_own(self._walk.list_paths(self._left_out)):
+            deviations.report(message("objects-left-fresh", names=names))
+
+    def _holds_weights(self, saved: Any) -> bool:
+        """Returns whether a weight or an optimizer without a partner would be lost with this object."""
+        def parts_of(value: object) -> Iterable[object]:
+            return [part for part in children_of(value) if id(part) not in self._pairing.pairs]
+
+        parts = Traversal(parts_of).visit(saved)
+        return any(id(part) in self._weights or is_made(part, "optimizer") for part in parts)
+
+    def _may_replace(self, saved: Any, fresh: Any) -> bool:
+        if _stays_fresh(fresh):
+            return False
+        if fresh is ABSENT or type(fresh) in DATA or is_a(fresh, tuple) or _is(fresh, ("shape",)):
+            return True
+        if saved is None:  # as from a reducer that drops an attribute
+            return False
+        if id(saved) in self._pairing.pairs or id(saved) in self._pairing.saved.named:
+            return True
+        if type(saved) is type(fresh) or _is(fresh, REPLACED) or self._holds_weights(saved):
+            return True
+        if isinstance(saved, Node) and not callable(fresh):
+            self._left_out.add(id(saved))
+        return False
+
+    def slot(self, saved: Any, fresh: Any) -> Any:
+        if not self._may_replace(saved, fresh):
+            return fresh
+        try:
+            new = super().slot(saved, fresh)
+        except Mismatch:
+            raise
+        except Exception as error:
+            if self._holds_weights(saved):
+                raise Mismatch(message("load-raised", error=text_of(error))) from error
+            self._left_out.add(id(saved))
+            return fresh
+        return None if fresh is None and _stays_fresh(new) else new  # the program makes it on first use
+
+    def value(self, saved: Any) -> Any:
+        pair = self._pairing.pairs.get(id(saved))
+        if pair is None and (isinstance(saved, Gap) or id(saved) in self._broken):
+            raise NotResumable(message("floor-lacks-object"))
+        try:
+            return super().value(saved)
+        except Mismatch:
+            raise
+        except Exception as error:
+            if isinstance(pair, Imported) or (isinstance(saved, Make) and saved.tag in LEARNED_TAGS):
+                raise Mismatch(message("load-raised", error=text_of(error))) from error
+            if pair is None:
+                self._broken.add(id(saved))
+                raise
+            self._left_out.add(id(saved))
+            return pair.live

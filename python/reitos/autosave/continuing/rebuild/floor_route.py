@@ -1,0 +1,116 @@
+"""Brings the program's own loops to the savepoint's place, for the floor.
+
+No saved frame is re-entered, and no saved iterator is used. The set-up instead runs down to the savepoint's own
+loop, and each outer loop gives it the item that was running. Fresh iterators are advanced by taking their
+items, until they have the savepoint's counts (frames/loop_counts.py). So each loop has as many steps left as it
+had.
+
+The way to an inner loop may depend on values that are not loaded yet, as in `if step % 100 == 0: validate()`.
+If the program misses that loop, the set-up ends with the running iteration of the loop around it.
+"""
+
+from __future__ import annotations
+
+import ast
+import itertools
+import time
+import types
+from typing import Any
+
+from reitos import _state
+from reitos.autosave.continuing.following.follower import Destination, Follower, Visit
+from reitos.autosave.continuing.following.route import RouteStep
+from reitos.autosave.frames import loop_counts
+from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.cell_code import CellCode
+from reitos.state.common import deviations
+from reitos.state.frames import frame_reader, reentry
+from reitos.wording.messages import message
+
+ITEMS_AT_ONCE = 256  # between two readings of the count and the clock
+
+
+def advance(iterator: Any, saved: list[int], seconds: float) -> list[Any]:
+    """Takes items until the iterator has the saved count, ends, or the time is up. Returns the last, if any."""
+    deadline = time.monotonic() + seconds
+    last: list[Any] = []
+    present, items = loop_counts.count(iterator), 1
+    while present < saved and time.monotonic() < deadline:
+        taken = list(itertools.islice(reentry.Started(iterator), items - 1, items))
+        if not taken:
+            break
+        last, before, present = taken, present, loop_counts.count(iterator)
+        # A count costs more than many an item, so take half of those that seem to be left.
+        gain = present[0] - before[0] if before and present else 0
+        items = min(ITEMS_AT_ONCE, max(1, (saved[0] - present[0]) * items // gain // 2)) if gain > 0 else 1
+    return last
+
+
+def _set_iterator(frame: types.FrameType, slot: int, iterator: Any) -> None:
+    _state.set_frame_slot(frame, slot, iterator)
+    if frame_reader.ITERATOR_SLOTS == 2:
+        _state.set_frame_slot(frame, slot + 1)
+
+
+class Loops:
+    """The running loops of one attempt. Each iterator may take `seconds` to come to its place."""
+
+    def __init__(self, counts: loop_counts.Counts, seconds: float) -> None:
+        self._counts = counts
+        self._seconds = seconds
+        self._held: list[tuple[types.FrameType, int, Any]] = []  # outer iterators, out of their slots
+
+    def pass_outer(self, depth: int, level: Level) -> None:
+        """Makes the `for` loop that is about to start give the item that was running."""
+        stack = level.stack()
+        index = len(stack.values) - 1
+        saved = self._counts[depth].get(str(index), [])
+        if last := advance(stack.values[index], saved, self._seconds):
+            self._held.append((level.frame, stack.slots[index], stack.values[index]))
+            _set_iterator(level.frame, stack.slots[index], iter(last))
+
+    def advance_all(self, levels: list[Level]) -> None:
+        """Brings all iterators to their place, and reports if a loop has to repeat steps."""
+        while self._held:
+            _set_iterator(*self._held.pop())
+        for level, counts in zip(levels, self._counts, strict=False):
+            for key, iterator in loop_counts.list_iterators(level).items():
+                saved = counts.get(key, [])
+                advance(iterator, saved, self._seconds)
+                if not key.isdecimal():
+                    continue
+                _set_iterator(level.frame, level.stack().slots[int(key)], iterator)  # it may be a copy
+                if not saved or loop_counts.count(iterator) < saved:
+                    deviations.report(message("pass-starts-again"))
+
+
+class FloorFollower(Follower):
+    def __init__(self, steps: list[RouteStep], code: CellCode, destination: Destination, loops: Loops) -> None:
+        for step in steps:
+            step.may_reenter = False
+        super().__init__(steps, code, destination)
+        self._loops = loops
+        self._entered: tuple[Visit, ast.stmt] | None = None  # the innermost loop that the set-up is passing
+
+    def _enter_loop(self, visit: Visit, loop: ast.stmt) -> None:
+        super()._enter_loop(visit, loop)
+        if loop in visit.passed:
+            self._entered = visit, loop
+            if isinstance(loop, ast.For):
+                self._loops.pass_outer(len(self._visits) - 1, visit.level)
+
+    def _leave_route(self, frame: types.FrameType) -> None:
+        if self._entered is None or self._entered[0] not in self._visits:
+            super()._leave_route(frame)
+            return
+        visit, loop = self._entered
+        holder = visit.level.frame
+        boundary = visit.level.map.boundaries.get(holder.f_lasti)
+        if not loop.lineno <= holder.f_lineno <= (loop.end_lineno or 0):
+            super()._leave_route(frame)
+        elif frame is holder and boundary and visit.step.is_stop(boundary, loop):
+            deviations.report(message("iteration-cut-short"))
+            del self._visits[self._visits.index(visit) + 1:]
+            visit.ahead = [loop]
+            self._offer(None)
+            visit.ahead = []

@@ -1,0 +1,226 @@
+"""A training that cannot continue exactly keeps what it has learned, and takes the steps that were left."""
+
+import signal
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+import run_status
+from cli import BUILD
+from test_rebuild import RUN, cli, kill, results, run_plainly  # noqa: F401 - `cli` is a fixture
+
+sys.path.insert(0, str(BUILD / "python"))
+
+from reitos.autosave.records import ladder
+from reitos.autosave.records.savepoint import Details
+from reitos.autosave.records.ways import Gaps
+from reitos.wording.messages import message
+
+# Neither restoring nor rebuilding can load a Handle.
+LIBRARY = """\
+import os
+class Handle:
+    def __reduce__(self):
+        return make, (os.getpid(),), {"is_broken": True}
+def make(pid):
+    raise RuntimeError("only the constructor can make one")
+"""
+# The model ends the same with any order of samples, so a lost or a repeated step shows in the result.
+HEAD = """\
+import itertools, os, random, handles
+import numpy as np
+if os.path.exists("undisturbed"):
+    save_if = kill_if = lambda *args: None
+else:
+    from autosave_cues import kill_if, save_if
+class Model:
+    def __init__(self):
+        self.w, self.steps, self.rng, self.handle = np.zeros(3), 0, np.random.default_rng(0), handles.Handle()
+    def step(self, batch):
+        self.w += self.rng.normal(size=3) * random.random()
+        self.steps += 1
+        print("step", self.steps, flush=True)
+        save_if(self.steps == SAVED)
+        kill_if(self.steps >= SAVED + 3)
+        return 1 / self.steps
+def batches(size=5):
+    start = 0
+    while start < 2 * size:
+        yield start
+        start += 2
+def bar(items):
+    for item in items:
+        yield item
+class Batches:
+    def __iter__(self):
+        self.taken = 0
+        return self
+    def __next__(self):
+        self.taken += 1
+        if self.taken > 5:
+            raise StopIteration
+SAVED = 7
+random.seed(1)
+"""
+PROGRAMS = {
+    "generators": """
+        def run_epoch(model, epoch):
+            total = 0.0
+            for batch in batches():
+                loss = model.step(batch)
+                total += loss * epoch
+            return total
+        def main():
+            model, history, best = Model(), [], None
+            for epoch in bar(range(3)):
+                history.append(run_epoch(model, epoch))
+                best = {"epoch": epoch, "w": model.w.copy()} if best is None else best
+            print("result", model.w, history, best)
+        main()
+        """,
+    "iterator in a variable": """
+        model, epoch = Model(), 0
+        while epoch < 3:
+            epoch += 1
+            source = iter(Batches())
+            while next(source, "end") != "end":
+                loss = model.step(0)
+        print("result", model.w, model.steps, epoch)
+        """,
+    "model of each fold": """
+        scores = []
+        for fold in bar([5, 4, 3]):
+            model = Model()
+            model.steps = 5 * len(scores)
+            for index, batch in enumerate(batches(fold)):
+                loss = model.step(batch)
+            scores.append((fold, index, model.w.sum()))
+        print("result", scores)
+        """,
+    "missed validation": """
+        model, SAVED = Model(), 99
+        for turn in itertools.count():
+            loss = model.step(0)
+            if model.steps % 4 == 0:
+                for batch in batches():
+                    save_if(model.steps == 8)
+            kill_if(model.steps == 10)
+            if turn == 11:
+                break
+        print("result", model.w, model.steps)
+        """,
+}
+
+
+def kill_training(cli, source, head=HEAD):  # noqa: F811
+    Path(cli.work, "handles.py").write_text(LIBRARY)
+    return kill(cli, source, head)
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_floor_keeps_the_weights_and_the_steps(cli, name):  # noqa: F811
+    kill_training(cli, PROGRAMS[name])
+    second = cli(*RUN)
+    [line] = [line for line in second.err.splitlines() if "Continuing" in line]
+    assert "only what the run had learned" in line and "`model.handle` was not loaded" in line, second.err
+    assert "Verified" not in second.err and "Differs" not in second.err
+    assert ("running iteration is left out" in line) == (name == "missed validation")
+    assert "pass over the data" not in line and "step 3\n" not in second.out
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_later_savepoints_expect_the_floor(cli):  # noqa: F811
+    kill_training(cli, """
+        model = Model()
+        for count in range(16):
+            loss = model.step(0)
+            save_if(count == 12, "b"); kill_if(count == 14, "c")
+        print("result", model.w)
+        """)
+    cli(*RUN, rc=-signal.SIGKILL)
+    [status] = run_status.read_all(cli.data)
+    assert status["protection"] == {"state": "unchecked", "code": "only-floor", "way": "rebuild"}
+    last = cli(*RUN)
+    assert last.err.count("Running the set-up again") == 1 and last.out.startswith("step 14\n")
+    assert results(last.out) == run_plainly(cli)
+
+
+# Only a Handle that the program has made itself works.
+RAISES_LATER = """
+    model = Model()
+    for count in range(14):
+        {} = model.step(0)
+        assert count < {} or not hasattr(model.handle, "is_broken")
+    print("result", model.w)
+    """
+
+
+def kill_with_loadable_handle(cli, source):  # noqa: F811
+    Path(cli.work, "handles.py").write_text(LIBRARY.replace("raise RuntimeError(", "return Handle()  # "))
+    kill(cli, source, HEAD)
+
+
+def test_ways_that_raise_in_repeated_steps_are_left_at_once(cli):  # noqa: F811
+    kill_with_loadable_handle(cli, RAISES_LATER.format("loss", 0))
+    second = cli(*RUN)
+    assert "cannot continue exactly: a rebuilt attempt has raised AssertionError" in second.err
+    assert "step 1\n" not in second.out and results(second.out) == run_plainly(cli)
+
+
+@pytest.mark.parametrize("variable", ["loss", "output"], ids=["trains", "maps"])
+def test_ways_that_raise_later_do_not_block_the_command(cli, variable):  # noqa: F811
+    kill_with_loadable_handle(cli, RAISES_LATER.format(variable, 12))
+    cli(*RUN, rc=1)
+    assert ("same command starts from the beginning" in cli(*RUN, rc=1).err) == (variable == "output")
+    last = cli(*RUN)
+    assert ("Starting from the beginning" in last.err) == (variable == "output")
+    assert results(last.out) == run_plainly(cli)
+
+
+def test_programs_own_error_costs_no_work(cli):  # noqa: F811
+    Path(cli.work, "handles.py").write_text("class Handle: pass")
+    Path(cli.work, "train.py").write_text(HEAD + textwrap.dedent("""
+        model = Model()
+        for count in range(9):
+            loss = model.step(0)
+            assert count < 8 or os.path.exists(".cache/repaired")
+        """))
+    for _ in range(4):
+        assert "AssertionError" in cli(*RUN, rc=1).err
+    Path(cli.work, ".cache").mkdir(exist_ok=True)
+    Path(cli.work, ".cache/repaired").touch()
+    last = cli(*RUN)
+    assert last.out == "step 8\nstep 9\n" and "may differ" not in last.err
+
+
+def test_damage_stops_the_floor(cli):  # noqa: F811
+    kill_training(cli, """
+        model = Model()
+        for count in range(30):
+            model.handle.is_warm = count == 0 or getattr(model.handle, "is_warm", False)
+            scale = 1 if model.handle.is_warm else 1000
+            loss = scale * model.step(0)
+            model.w *= scale
+        """)
+    assert "Stopped: " in cli(*RUN, rc=1).err
+
+
+WHY = message("being-traced")
+LOSS = Gaps(WHY, losses=("writer",))
+
+
+@pytest.mark.parametrize(("gaps", "trains", "work_s", "failed", "expected"), [
+    (None, True, 0, [], ["restore", "rebuild", "floor"]),
+    (None, False, 0, [], ["restore", "rebuild"]),
+    (None, True, 0, ["restore", "rebuild"], ["floor"]),
+    (Gaps(WHY), False, 0, ["rebuild"], []),
+    (Gaps(WHY, feeders=("loader",)), True, 0, [], ["floor", "rebuild"]),
+    (LOSS, True, 599, [], []),
+    (LOSS, True, 600, [], ["rebuild", "floor"]),
+])
+def test_order_of_the_ways(gaps, trains, work_s, failed, expected):
+    savepoint = Details("", None, None, None, gaps, None, None, False, None, "", None, {},
+                        loop_counts=[{}] if trains else None, work_s=work_s)
+    found = ladder.list_ways(savepoint, "", dict.fromkeys(failed, WHY), True, lambda topic, posts: posts)
+    assert found.ways == expected
