@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import both_ways
 import process_logs
 from waiting import DEADLINE
 
@@ -31,6 +32,7 @@ class Cli:
                         REITOS_PRELOAD="json",  # pandas would double the start-up time
                         JUPYTER_DATA_DIR=str(self.home / "jupyter"),
                         JUPYTER_RUNTIME_DIR=str(self.home / "runtime"))
+        self.env.update(both_ways.forced)
         process_logs.watch(self, self.data)
 
     def start(self, *args, **kwargs):

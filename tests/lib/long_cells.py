@@ -4,6 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
+import both_ways
 from daemon import Daemon
 from jupyter_ws import Result
 from live_notebook import Notebook
@@ -52,7 +53,7 @@ class LongCellNotebook(Notebook):
     def __init__(self, daemon, folder):
         super().__init__(daemon, f"{folder}/a.ipynb")
         self.folder = Path(daemon.disk, folder)
-        self.run(CUES)
+        self.run(CUES + f"; __import__('os').environ.update({both_ways.forced})" * bool(both_ways.forced))
 
     def only_restore(self):
         """Keeps the notebook's cells from being rebuilt, for a test of what restoring cannot do."""

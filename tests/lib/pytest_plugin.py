@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import both_ways
 import pytest
 from ci_share import CiShare, is_light
 from cluster import Cluster
@@ -111,6 +112,7 @@ def scale_time_limit(item):
 
 def pytest_generate_tests(metafunc):
     """A test that uses `brokered` runs with both lenders, unless it parametrizes that name itself."""
+    both_ways.parametrize(metafunc)
     marks = metafunc.definition.iter_markers("parametrize")
     if "brokered" in metafunc.fixturenames and not any("brokered" in mark.args[0] for mark in marks):
         quick = metafunc.definition.get_closest_marker("quick_with_broker")
@@ -138,6 +140,13 @@ def cue_daemon() -> Iterator[Daemon]:
 def memory_server():
     with MemoryServer() as server:
         yield server
+
+
+@pytest.fixture(autouse=True)
+def forced_way(request):
+    both_ways.forced.update(getattr(request, "param", {}))
+    yield
+    both_ways.forced.clear()
 
 
 @pytest.fixture(params=HOSTS)

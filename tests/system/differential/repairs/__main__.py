@@ -29,11 +29,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", type=seeds_of, nargs="+", help="a seed, or FIRST-LAST")
     parser.add_argument("--only", choices=families.FAMILIES, help="by default, the seed chooses the family")
-    parser.add_argument("--way", choices=WAYS, default=RESTORE, help="only unedited sessions are rebuilt")
+    parser.add_argument("--way", choices=WAYS, default=RESTORE, help="edited cells are not rebuilt")
     parser.add_argument("-v", "--verbose", action="store_true", help="also print the sessions that pass")
     args = parser.parse_args()
-    if args.way == REBUILD and args.only not in (None, *families.UNEDITED):
-        parser.error(f"a rebuilt run takes no changes, so --only must be {' or '.join(families.UNEDITED)}")
+    if args.way == REBUILD and args.only not in (None, *families.REBUILT):
+        parser.error(f"a rebuilt cell takes no changes, so --only must be {' or '.join(families.REBUILT)}")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that the daemon is stopped
     tally, failed = Tally(), []
     with Users(args.way) as users:

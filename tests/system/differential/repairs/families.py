@@ -18,11 +18,11 @@ FAMILIES = {
     "script-code": sessions.generate_script,
 }
 MIX = ["cell-settings"] * 5 + ["script-settings"] * 2 + ["cell-code"] * 2 + ["script-code"]
-UNEDITED = "cell-unedited", "script-unedited"  # a rebuilt run takes no changes
+REBUILT = "cell-unedited", "script-unedited", "script-code", "script-settings"  # a rebuilt cell takes no changes
 
 
 def family_of(seed, way=RESTORE):
-    mix = UNEDITED if way == REBUILD else MIX
+    mix = REBUILT if way == REBUILD else MIX
     return mix[seed % len(mix)]
 
 

@@ -23,6 +23,13 @@ later_cells = {}  # by step
 is_probing = False
 
 
+def require_set_up():
+    """Makes a script that is to be rebuilt one with gaps, because no other takes changes in that way."""
+    from reitos.autosave import service
+    if os.environ.get("REITOS_CONTINUE") == "rebuild" and service._active.host.is_script:
+        service._active.rebuilding.require("the test says so")
+
+
 def end_of(step):
     if is_probing:
         return
@@ -40,6 +47,7 @@ def end_of(step):
         if step == plan["pause"]:
             pause_now()
         if step in plan["saves"]:
+            require_set_up()
             save_now()
 
 
