@@ -72,6 +72,7 @@ def test_rows_at_a_librarys_own_paths_are_named(nb):
 
 @pytest.mark.parametrize("method", ["counting", "resetting", "holding"])
 def test_thread_with_state_in_its_frame_is_not_started_again(nb, method):
+    nb.only_restore()
     nb.run(code_setting_timers(busy_thread_s=0.1))
     nb.run_until_killed(f"sender = library.Sender({method!r}); sender.log(0); sender.finish()\n"
                         + LOOP.format("sender.log(step)"))

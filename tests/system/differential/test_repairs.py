@@ -19,6 +19,7 @@ QUICK = {
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module, in a package without __init__.py
 }
+REBUILT = {"script-code": range(7), "script-settings": range(12)}  # code 7 edits a generator, which is refused
 EXTENDED = [range(first, first + 50) for first in range(0, 1000, 50)]
 
 
@@ -50,6 +51,13 @@ def test_a_changed_run_equals_plain_python_or_stops(users, family):
 def test_an_unedited_run_is_rebuilt_like_plain_python(seeds):
     with Users(REBUILD) as users:
         check_seeds(users, {seed: families.family_of(seed, REBUILD) for seed in seeds})
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("family", REBUILT)
+def test_a_changed_script_is_rebuilt_like_plain_python_or_stops(family):
+    with Users(REBUILD) as users:
+        check_seeds(users, dict.fromkeys(REBUILT[family], family))
 
 
 @pytest.mark.extended

@@ -18,11 +18,12 @@ FAMILIES = {
     "script-code": sessions.generate_script,
 }
 MIX = ["cell-settings"] * 5 + ["script-settings"] * 2 + ["cell-code"] * 2 + ["script-code"]
-REBUILT = "cell-unedited", "script-unedited", "script-code", "script-settings"  # a rebuilt cell takes no changes
+UNEDITED = "cell-unedited", "script-unedited"
+REBUILT = *UNEDITED, "script-code", "script-settings"  # a rebuilt cell takes no changes
 
 
 def family_of(seed, way=RESTORE):
-    mix = REBUILT if way == REBUILD else MIX
+    mix = UNEDITED if way == REBUILD else MIX
     return mix[seed % len(mix)]
 
 

@@ -22,12 +22,12 @@ LOG = "steps.log"
 later_cells = {}  # by step
 is_probing = False
 
-
-def require_set_up():
-    """Makes a script that is to be rebuilt one with gaps, because no other takes changes in that way."""
+if PLAN and os.environ.get("REITOS_CONTINUE") == "rebuild":
     from reitos.autosave import service
-    if os.environ.get("REITOS_CONTINUE") == "rebuild" and service._active.host.is_script:
-        service._active.rebuilding.require("the test says so")
+
+    # Only a script with gaps takes changes when it is rebuilt.
+    if service._active and service._active.host.is_script:
+        service._active.rebuilding.require("the test needs its set-up")
 
 
 def end_of(step):
@@ -47,7 +47,6 @@ def end_of(step):
         if step == plan["pause"]:
             pause_now()
         if step in plan["saves"]:
-            require_set_up()
             save_now()
 
 

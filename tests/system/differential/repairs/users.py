@@ -80,7 +80,8 @@ class User:
         self.log.append("> start" if option is None else f"> continue {option}")
         output = self._send(option)
         lacks_notice = cues.kill is not None and not output.way  # a killed kernel may not have sent it
-        if self.must_rebuild and option is not None and output.way != REBUILD and not lacks_notice:
+        has_continued = option is not None and not output.error.startswith(STOPPED)
+        if self.must_rebuild and has_continued and output.way != REBUILD and not lacks_notice:
             raise Failure(f"the run was not rebuilt: {output.error}")
         output.stdout = re.split(rf"in run (?!{number}\n)\d+\n", output.stdout)[-1]
         return output
