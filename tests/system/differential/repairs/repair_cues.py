@@ -22,7 +22,7 @@ LOG = "steps.log"
 later_cells = {}  # by step
 is_probing = False
 
-if PLAN and os.environ.get("REITOS_CONTINUE") == "rebuild":
+if PLAN and "rebuild" in os.environ.get("REITOS_CONTINUE", ""):
     from reitos.autosave import service
 
     # Only a script with gaps takes changes when it is rebuilt.
