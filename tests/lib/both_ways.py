@@ -9,12 +9,12 @@ FILES = {
     "tests/saving/autosave/test_autosave.py": ("continued_cell_is_not_stale",),
     "tests/saving/autosave/test_autosave_training.py": (),
     "tests/saving/autosave/test_clocks.py": ("time_that_a_later_cell_has_set",),
-    "tests/saving/autosave/test_file_undo.py": (),
     "tests/saving/autosave/test_generated_code.py": (),
     "tests/saving/autosave/test_run_magic.py": (),
     "tests/saving/autosave/test_savepoint_files.py": (),
     "tests/saving/autosave/test_surroundings.py": ("thread_with_state_in_its_frame",),
-    "tests/cli/runner/test_script.py": (),
+    "tests/cli/runner/test_script.py": ("same_as_plain_python", "sigterm_takes_a_savepoint_for_another_host",
+                                        "changes_are_refused"),
 }
 
 

@@ -175,6 +175,15 @@ def case_collections_and_closures_are_written():
     assert (fresh["bump"](), loaded["call"]()) == ([1, 2, 3], [1, 2, 3])
 
 
+def case_sets_keep_their_order():
+    def change(variables):
+        variables["seen"].update(range(0, 9000, 37))
+        variables["seen"].difference_update(range(5000))
+
+    saved, _, loaded = rebuild(lambda: {"words": set("abcdefghijklmnop"), "seen": set()}, change)
+    assert all(list(saved[name]) == list(loaded[name]) for name in saved)
+
+
 class Client:
     freed = 0
 

@@ -250,10 +250,24 @@ class Entries(Pair):
             self._fields.write(builder)
 
 
+def _iterate_alike(one: set[Any], other: set[Any]) -> bool:
+    """Returns whether two sets of atoms have the same order, and tables of the same size."""
+    return one.__sizeof__() == other.__sizeof__() and list(one) == list(other)
+
+
+def can_refill(saved: set[Any], live: set[Any]) -> bool:
+    """Returns False if the live set would get another order. The saved set then replaces it."""
+    if not has_only_atoms(saved) or any(map(is_address, saved)):
+        return True
+    return _iterate_alike(saved, set(saved)) or (has_only_atoms(live) and _iterate_alike(saved, live))
+
+
 class Members(Pair):
     """A set."""
 
     def write(self, builder: Builder) -> None:
+        if has_only_atoms(self.saved) and has_only_atoms(self.live) and _iterate_alike(self.saved, self.live):
+            return
         members = self.saved if has_only_atoms(self.saved) else [builder.value(each) for each in self.saved]
         if self.is_in_library and all(map(is_address, [*members, *self.live])) and self.live:
             return

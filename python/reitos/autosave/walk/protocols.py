@@ -355,7 +355,7 @@ def _match_in_place(saved: Any, live: Any, memories: arrays.Memories) -> Pair | 
             return Entries(saved, live, saved.items())
         if kind is list:
             return Items(saved, live, saved)
-        if kind is set:
+        if kind is set and pairs.can_refill(saved, live):
             return pairs.Members(saved, live)
         if kind is bytearray and len(saved) == len(live):
             return Bytes(saved, live)

@@ -54,8 +54,8 @@ def _relocate_function(step: RouteStep) -> RouteStep:
     if len(namesakes) != 1:  # the follower finds it only if it is unedited
         return step
     new = definitions.find(namesakes[0])
-    if new.text.strip() == step.text.strip():
-        return step
+    if new.text.strip() == step.text.strip():  # an edit above it may have moved its lines
+        return replace(step, code=namesakes[0], body=new.body)
     point = frames.relocate(step.body, step.point, new.body, f" of {old.co_name}()")
     return replace(step, code=namesakes[0], text=new.text, body=new.body, point=point)
 
