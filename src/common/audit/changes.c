@@ -328,30 +328,25 @@ bool audit_allows_rename(int from_dir, const char *from, int to_dir, const char 
     return is_allowed;
 }
 
-/* Appends a record about which there is nothing to find out. */
-static void note(enum audit_kind kind, const char *text)
+void audit_note_unobserved(const char *program)
 {
     struct call call;
     const char *folder = find_folder(NULL);
     if (!folder)
         return;
     int saved = errno;
-    if (begin(&call, folder)) {
-        if (snprintf(call.path, sizeof call.path, "%s", text) >= AUDIT_PATH_MAX)
-            note_loss(&call);
-        else
-            append(&call, (int)kind, call.path, &(struct stat){0}, "");
-    }
+    snprintf(call.path, sizeof call.path, "%s", program);
+    if (begin(&call, folder))
+        append(&call, AUDIT_EXECUTE, call.path, &(struct stat){0}, "");
     end(&call);
     errno = saved;
 }
 
-void audit_note_unobserved(const char *program)
+int reitos_audit_if_new(const char *path)
 {
-    note(AUDIT_EXECUTE, program);
-}
-
-void reitos_audit_created(const char *path)
-{
-    note(AUDIT_REPLACE, path);
+    const char *folder = find_folder(NULL);
+    if (!folder ||
+        syscall(SYS_newfstatat, AT_FDCWD, path, &(struct stat){0}, AT_SYMLINK_NOFOLLOW) == 0)
+        return false;
+    return observe_change(folder, AUDIT_REPLACE, AT_FDCWD, path);
 }

@@ -35,7 +35,8 @@ void audit_note_unobserved(const char *program);
 /* Leaves the calls of this process's interpreter to Python's audit events. `function` is any of the
  * interpreter's own. It does not apply in a fork. Call it through ctypes, with the GIL. */
 AUDIT_EXPORT void reitos_audit_exempt(const void *function);
-/* Records that Python is about to create the file at a resolved path. For ctypes too. */
-AUDIT_EXPORT void reitos_audit_created(const char *path);
+/* Records that Python is about to create a file. Returns false, and records nothing, if the path
+ * exists or no journal is named. For ctypes too. */
+AUDIT_EXPORT int reitos_audit_if_new(const char *path);
 
 #endif

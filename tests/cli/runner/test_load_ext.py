@@ -49,6 +49,20 @@ def die_in_loop(machine, first=LOAD, **options):
     kernel.die_in(LOOP)
 
 
+def test_the_files_of_commands_reach_a_new_machine(machine, tmp_path):
+    first = f"%env REITOS_MIRROR={tmp_path}/mirror\n{LOAD}"
+    kernel = machine.start()
+    kernel.run(first)
+    kernel.run("!echo data > fetched\nimport os\nos.system('echo more >> fetched')")
+    kernel.run("x = 1")
+    kernel.run(AWAIT_MIRROR)
+    machine.replace()
+    kernel = machine.start()
+    kernel.run(first)
+    assert "unobserved" not in kernel.run("%reitos resume")
+    assert kernel.run("print(open('fetched').read().split())").strip() == "['data', 'more']"
+
+
 def test_a_loop_continues_on_a_new_machine(machine, tmp_path):
     first = f"%env REITOS_NOTEBOOK=lora/1\n%env REITOS_MIRROR={tmp_path}/mirror\n{LOAD}\nimport os\nrate = 0.1"
     die_in_loop(machine, first, notebook=None)

@@ -92,20 +92,6 @@ def _database_path(name: Any) -> str | None:
     return None if text in ("", ":memory:") else _absolute(text)
 
 
-def text_of_command(command: Any) -> str:
-    """Returns a child's command as one line, whether it was given as a string or as its words."""
-    words = command if isinstance(command, (list, tuple)) else [command]
-    return " ".join(os.fsdecode(word) for word in words if isinstance(word, (str, bytes, os.PathLike)))
-
-
-def program_of(command: Any) -> str:
-    """Returns the name of the program that a command starts first."""
-    words = text_of_command(command).split()
-    if words[1:2] == ["-c"] and words[0].endswith("sh"):
-        words = words[2:]
-    return os.path.basename(words[0]) if words else ""
-
-
 def changes_of(event: str, args: tuple[Any, ...]) -> list[Change]:
     if event == "open":
         appends = not args[2] & os.O_TRUNC and (args[2] & os.O_APPEND or not args[2] & os.O_ACCMODE)

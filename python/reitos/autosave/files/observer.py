@@ -17,8 +17,21 @@ from collections.abc import Callable, Iterable, Iterator
 from reitos import _state
 from reitos.autosave.files import journal
 from reitos.autosave.files.journal import Journal, Keeping, Observed
+from reitos.programs import find_library
+from reitos.state.process import environment
 
 TOLD = "told"  # in a journal's folder: paths that end with NUL. An empty one stands for unknown paths.
+
+
+def _preload_children() -> bool:
+    """Lets the programs that this process starts load the library. Returns False if they cannot."""
+    library = find_library("libreitos-audit.so")
+    if not os.path.isfile(library) or " " in library or ":" in library:
+        return False
+    others = os.environ.get("LD_PRELOAD", "")
+    if library not in others:
+        environment.given("LD_PRELOAD", f"{others}:{library}".lstrip(":"))
+    return True
 
 
 class Observer:
@@ -56,7 +69,7 @@ class Observer:
 
     def attach(self, folder: str) -> None:
         """Uses the journal in this folder from now on. A child that is running keeps the earlier one."""
-        if not self.is_loaded or (self.journal and self.journal.folder == folder):
+        if (self.journal and self.journal.folder == folder) or not (self.is_loaded or _preload_children()):
             return
         with self._working():
             journal.remove_abandoned(os.path.dirname(folder))

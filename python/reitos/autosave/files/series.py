@@ -3,12 +3,11 @@
 Such a call destroys nothing, so it needs no answer before it happens. Once a series has started, each further
 file only gets a record in the journal (journal.py), and reaches the undo logs with the next batch.
 
-The caller serializes access, and calls reset() whenever a name may have come to mean another folder.
+The caller serializes access.
 """
 
 from __future__ import annotations
 
-import collections
 import ctypes
 import os
 import types
@@ -17,45 +16,38 @@ from typing import Any
 START = 20  # files that take the usual path first
 LENGTH_MAX = 1000  # then one takes it again, which makes the caller read the journal
 
-Key = tuple[str, str, str, types.CodeType]  # the working directory, the folder as spelled, the ending, the code
+Key = tuple[str, str, types.CodeType]  # the folder as it is spelled, the file's ending, and the calling code
+
+
+def _key(path: str, caller: types.FrameType) -> Key:
+    folder, _, name = path.rpartition(os.sep)
+    return folder, name.partition(".")[2], caller.f_code
 
 
 class Series:
     def __init__(self) -> None:
-        self._record = getattr(ctypes.pythonapi, "reitos_audit_created", None)
-        self._counts: collections.Counter[Key] = collections.Counter()
-        self._folders: dict[Key, str] = {}  # resolved, for those that have started
-
-    @staticmethod
-    def _key(path: str, caller: types.FrameType) -> Key:
-        folder, slash, name = path.rpartition(os.sep)
-        return os.getcwd(), folder + slash, name.partition(".")[2], caller.f_code
+        self._record_if_new = getattr(ctypes.pythonapi, "reitos_audit_if_new", None)
+        self._counts: dict[Key, int] = {}
 
     def count(self, path: Any, caller: types.FrameType) -> None:
         """Counts a file that the usual path has found to be an ordinary output."""
-        if self._record is None or type(path) is not str or os.path.lexists(path):
+        if type(path) is not str or os.path.lexists(path):
             return
         if len(self._counts) >= LENGTH_MAX:
             self.reset()
-        key = self._key(path, caller)
-        self._counts[key] += 1
-        if self._counts[key] >= START:
-            self._folders[key] = os.path.join(os.path.realpath(key[1]), "")
+        key = _key(path, caller)
+        self._counts[key] = self._counts.get(key, 0) + 1
 
     def take(self, path: Any, caller: types.FrameType) -> bool:
         """Records a file that is about to be opened for writing. Returns False if it belongs to no series."""
-        if not self._folders or self._record is None or type(path) is not str:
+        if self._record_if_new is None or type(path) is not str:
             return False
-        key = self._key(path, caller)
-        folder = self._folders.get(key)
-        if folder is None or os.access(path, os.F_OK, follow_symlinks=False):
+        key = _key(path, caller)
+        count = self._counts.get(key, 0)
+        if count < START or count % LENGTH_MAX == 0 or not self._record_if_new(os.fsencode(path)):
             return False
-        self._counts[key] += 1
-        if self._counts[key] % LENGTH_MAX == 0:
-            return False
-        self._record(os.fsencode(folder + path.removeprefix(key[1])))
+        self._counts[key] = count + 1
         return True
 
     def reset(self) -> None:
         self._counts.clear()
-        self._folders.clear()

@@ -433,11 +433,8 @@ class WrittenFiles:
                         self._removed.before(change)
                     self._on_change(change, event, args, caller, effect)
                 self._count_for_series(event, args, caller)
-                index = events.PROGRAM_EVENTS.get(event)
-                if index is not None and not self.observer.is_loaded:
-                    self._note_unobserved(events.program_of(args[index]))
-                elif event == "os.forkpty" and not self.observer.is_loaded:  # ipykernel's `!command`
-                    self._note_unobserved("sh")
+                if event in events.PROGRAM_EVENTS and event != "os.fork" and self.observer.journal is None:
+                    self._note_unobserved()
                 if event in ("open", "os.rename") or event in events.PROGRAM_EVENTS:
                     self._check_space()
                     self._set_heartbeat()
@@ -456,8 +453,6 @@ class WrittenFiles:
 
     def _count_for_series(self, event: str, args: tuple[Any, ...], caller: types.FrameType | None) -> None:
         """A call about which its frames say something special, or that a guard must see, starts no series."""
-        if event in ("os.rename", "os.remove", "os.rmdir"):
-            self._series.reset()
         if event != "open" or caller is None or self.guard or first_states.is_downloading(caller):
             return
         if not events.is_private_to_library(event, args, caller) and not events.precedes_exit(caller):
@@ -662,8 +657,6 @@ class WrittenFiles:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
-            if kind in (events.REMOVE, events.RENAME):
-                self._series.reset()
             key = kind, path.translate(WITHOUT_DIGITS)
             if key not in verdicts and path not in self.ignored:
                 verdicts[key] = self._is_undone(observed)
