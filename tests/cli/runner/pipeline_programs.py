@@ -18,6 +18,85 @@ LOOP = """
 EXACT = {
     "native decorator": IMPATIENT + "import functools\n@functools.lru_cache\ndef main(factor=3):" + LOOP,
     "constructor": IMPATIENT + "main = lambda: Fit(abs(-3))\nclass Fit:\n  def __init__(self, factor):" + LOOP,
+    "pool in a generator": """
+def batches():
+    with mp.Pool(1) as pool:
+        for start in range(100):
+            yield pool.map(abs, [start, -random.random()])
+
+def main():
+    random.seed(0)
+    for step, batch in zip(range(8), batches()):
+        finish(step, batch)
+""",
+    "imap in an endless generator": """
+def forever(pool):
+    while True:
+        yield from pool.imap(abs, range(-5, 0))
+
+def main():
+    items = (2 * item for item in forever(mp.Pool(1)))
+    for step in range(-4, 8):
+        finish(step, next(items))
+""",
+    "imap in each epoch": """
+def main():
+    pool = mp.Pool(1)
+    for epoch in range(3):
+        for step in pool.imap(int, range(4 * epoch - 3, 4 * epoch + 1)):
+            finish(step, epoch)
+""",
+}
+
+OTHER_TASKS = """
+def main():
+    tasks = range(7, -1, -1) if os.path.exists("cue-kill") else range(8)
+    seen = []
+    for step, item in enumerate(mp.Pool(1).imap(int, iter(tasks))):
+        seen.append(item)
+        finish(step, item)
+    print("result", sorted(seen))
+"""
+
+TRAINING = """
+def main():
+    weight = steps = 0
+    for epoch in range(2):
+        for index, batch in enumerate(batches()):
+            loss = (weight - batch) ** 2
+            weight, steps = weight + 0.001 * loss, steps + 1
+            finish(steps - 10, 0)
+    print("result", steps)
+"""
+# These continue with fresh feeders, and end after the same number of steps.
+FED = {
+    "worker": """
+def produce(items):
+    for number in range(8):
+        items.put(random.random())
+    time.sleep(600)
+
+def batches():
+    items = mp.Queue(2)
+    start(produce, items)
+    for _ in range(8):
+        yield items.get()
+""" + TRAINING,
+    "thread": """
+import queue, threading
+
+def batches():
+    def produce():
+        for number in range(1, 9):
+            items.put(number)
+        items.put(None)
+    items = queue.Queue(1)
+    threading.Thread(target=produce, daemon=True).start()
+    while item := items.get():
+        yield item
+""" + TRAINING,
+    "unordered pool": "def batches():\n    return mp.Pool(2).imap_unordered(int, range(8))\n" + TRAINING,
+    "chunks of a pool": "pool = mp.Pool(1)\nbatches = lambda: pool.imap(int, range(8), 3)\n" + TRAINING,
 }
 
 SEVERAL_CALLS = IMPATIENT + "def main():\n    print(list(map(train, [2, 3])))\ndef train(factor):" + LOOP
@@ -106,6 +185,33 @@ def main():
     for step, batch in enumerate(torch.utils.data.DataLoader(range(15), shuffle=True, num_workers=1), -7):
         finish(step, batch.tolist())
 """,
+}
+
+TORCH_TRAINING = """
+import torch
+if module := sys.modules.get("reitos.state.common.timers"):
+    module.timers.set(replay_max_s={limit})
+
+class Stream(torch.utils.data.IterableDataset):
+    def __len__(self):
+        return 8
+
+    def __iter__(self):
+        return iter(range(8))
+
+class Noisy(torch.utils.data.TensorDataset):
+    def __getitem__(self, index):
+        return random.SystemRandom().random()
+
+def batches():
+    return torch.utils.data.DataLoader({arguments}, batch_size=None, num_workers=1)
+""" + TRAINING
+# name -> (the arguments of the loader, the time limit of its replay, the notice)
+INEXACT_LOADERS = {
+    "unseeded": ("Noisy(torch.ones(8))", 600, "no longer produce the same batch 1"),
+    "slow": ("range(8)", 0, "skips its finished batches"),
+    "slow stream": ("Stream()", 0, "would take too long"),
+    "unordered": ("range(8), in_order=False", 600, "The order of samples will differ"),
 }
 
 # The savepoint is due in step 2, as by the timer, and a helper's loop comes before the training's boundary.

@@ -175,6 +175,37 @@ def test_pipeline_or_wrapper_continues_exactly(cli, name):
     assert_continues_exactly(cli, pipelines.EXACT[name])
 
 
+def assert_keeps_its_steps(cli, program, notice):
+    write(cli, program)
+    cli.env["REITOS_TEST_BUSY_S"] = "0.5"
+    first_errors = run(cli, -signal.SIGKILL)[1]
+    out, err = run(cli)
+    assert out == "step 3 0\nstep 4 0\nstep 5 0\nstep 6 0\nresult 16\n", first_errors + err
+    assert notice in err, err
+
+
+@pytest.mark.parametrize("name", pipelines.FED)
+def test_training_keeps_its_steps_with_a_fresh_feeder(cli, name):
+    assert_keeps_its_steps(cli, pipelines.FED[name], "The order of samples will differ")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", pipelines.INEXACT_LOADERS)
+def test_training_keeps_its_steps_with_other_batches(cli, name):
+    arguments, limit, notice = pipelines.INEXACT_LOADERS[name]
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON))
+    if not limit:  # only the set-up sets it
+        cli.env["REITOS_CONTINUE"] = "rebuild"
+    assert_keeps_its_steps(cli, pipelines.TORCH_TRAINING.format(arguments=arguments, limit=limit), notice)
+
+
+def test_mapping_loop_skips_no_item_of_other_tasks(cli):
+    write(cli, pipelines.OTHER_TASKS)
+    run(cli, -signal.SIGKILL)
+    out, err = run(cli)
+    assert "no longer starts with the same 3 results" in err and out.endswith(f"result {list(range(8))}\n"), err
+
+
 def test_function_that_native_code_calls_repeatedly_has_no_savepoint(cli):
     write(cli, pipelines.SEVERAL_CALLS)
     expected = run_plainly(cli)

@@ -21,9 +21,9 @@ from reitos.autosave import NotResumable
 from reitos.autosave.frames import call_stack, progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.common.errors import Unsaveable
-from reitos.state.common.reflection import DICT, MRO, is_a, lookup
+from reitos.state.common.reflection import DICT, MRO, class_name, is_a, lookup
 from reitos.state.frames import frame_reader
-from reitos.state.objects import attributes, generators
+from reitos.state.objects import attributes, generators, pool_results
 
 Counts = list[dict[str, list[int]]]  # for each frame, by the keys of list_iterators()
 
@@ -46,6 +46,8 @@ def count_items(iterator: Any) -> int | None:
     if kind is itertools.count:
         text = repr(iterator)[len("count("):-1]
         return int(text) if text.isdecimal() else None
+    if pool_results.ORDERED in map(class_name, MRO(kind)):
+        return pool_results.read_position(iterator)[0]
     return progress.batches_taken(iterator)
 
 

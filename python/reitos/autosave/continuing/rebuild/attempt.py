@@ -31,7 +31,7 @@ from reitos.autosave.continuing.first_start.outputs import FirstStart
 from reitos.autosave.continuing.following import copies
 from reitos.autosave.continuing.rebuild.changes import Changes
 from reitos.autosave.continuing.rebuild.floor import FloorLoader, FloorPairing
-from reitos.autosave.continuing.rebuild.floor_route import FloorFollower, Loops
+from reitos.autosave.continuing.rebuild.floor_route import FloorFollower, Loops, advance_feeder
 from reitos.autosave.continuing.following.follower import Follower
 from reitos.autosave.continuing.rebuild.frames import Frames, cut_to_running
 from reitos.autosave.continuing.rebuild.process import ProcessState
@@ -285,9 +285,12 @@ class Attempt:
     # ---- at a loop ----
 
     def arrive(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
+        gaps, counts = self._autosave.gaps, self._autosave.loop_counts
         try:
             if self._floor:
                 self._floor.advance_all(levels)
+            elif stop is None and counts and gaps and gaps.feeders:
+                advance_feeder(levels[-1], self._steps[-1].stack, counts[-1])
             with saving_quietly(), restored_threads.deferred():
                 return self._load(levels, stop, is_last or self._floor is not None)
         except NotResumable as error:

@@ -23,8 +23,12 @@ from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.frames import loop_counts
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode
+from reitos.autosave.walk.graph import Gap, children_of
 from reitos.state.common import deviations
+from reitos.state.common.reach import Traversal
+from reitos.state.common.timers import timers
 from reitos.state.frames import frame_reader, reentry
+from reitos.state.frames.syntax import NEXT_ITEM
 from reitos.wording.messages import message
 
 ITEMS_AT_ONCE = 256  # between two readings of the count and the clock
@@ -44,6 +48,19 @@ def advance(iterator: Any, saved: list[int], seconds: float) -> list[Any]:
         gain = present[0] - before[0] if before and present else 0
         items = min(ITEMS_AT_ONCE, max(1, (saved[0] - present[0]) * items // gain // 2)) if gain > 0 else 1
     return last
+
+
+def advance_feeder(level: Level, saved_stack: list[Any], counts: dict[str, list[int]]) -> None:
+    """Brings the savepoint's own loop to its place in an ordinary rebuild, if its iterator leads to a gap.
+
+    A fresh feeder would otherwise give a whole pass. The load then replaces whatever else the iterator has.
+    """
+    if level.point[0] != NEXT_ITEM or Gap not in map(type, Traversal(children_of).visit(saved_stack[-1])):
+        return
+    iterator, saved = level.stack().values[-1], counts.get(str(len(saved_stack) - 1), [])
+    advance(iterator, saved, timers.replay_max_s)
+    if not saved or loop_counts.count(iterator) < saved:
+        deviations.report(message("pass-starts-again"))
 
 
 def _set_iterator(frame: types.FrameType, slot: int, iterator: Any) -> None:
