@@ -194,6 +194,21 @@ def test_programs_own_error_costs_no_work(cli):  # noqa: F811
     assert last.out == "step 8\nstep 9\n" and "may differ" not in last.err
 
 
+@pytest.mark.parametrize("error", ["ConnectionError()", "RuntimeError('CUDA error: launch failure')"],
+                         ids=["network", "device"])
+def test_outage_costs_no_work(cli, error):  # noqa: F811
+    Path(cli.work, "handles.py").write_text("class Handle: pass")
+    kill(cli, f"""
+        model = Model()
+        for count in range(12):
+            output = model.step(0)
+            if count == 11:
+                raise {error}
+        """, HEAD)
+    for _ in range(3):
+        assert cli(*RUN, rc=1).out.startswith("step 8\n")
+
+
 def test_damage_stops_the_floor(cli):  # noqa: F811
     kill_training(cli, """
         model = Model()

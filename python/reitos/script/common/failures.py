@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import traceback
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from collections.abc import Iterator
 ORDINARY, PASSING, RELAYED = "ordinary", "passing", "relayed"  # the values of `failure` in a run's status
 CHAIN_MAX = 20
 KILLED_WORKER = "is killed by signal: Killed"
+DISK_ERRORS = errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE
 PASSING_TYPES = {"DistBackendError", "DistNetworkError", "DistStoreError", "RendezvousConnectionError",
                  "ProcessExitedException", "BrokenProcessPool", "TerminatedWorkerError", "WorkerLostError"}
 RELAYING_TYPES = {"ProcessRaisedException", "ChildFailedError", "CalledProcessError", "SystemExit"}
@@ -68,3 +70,11 @@ def classify(error: BaseException) -> str:
     if any(map(_may_pass, _chain(error))):
         return PASSING
     return RELAYED if type(error).__name__ in RELAYING_TYPES else ORDINARY
+
+
+def is_external(error: BaseException) -> bool:
+    """Returns whether the cause may lie outside this process: in a child, a device, the network or a disk."""
+    if classify(error) != ORDINARY:
+        return True
+    return any(isinstance(each, ConnectionError | TimeoutError) or type(each).__name__ == "gaierror"
+               or getattr(each, "errno", None) in DISK_ERRORS for each in _chain(error))

@@ -95,6 +95,7 @@ class Fallback:
         self._has_counted = False
         self._kills = 0  # of earlier attempts
         self._ways: list[str] = []  # for the chosen savepoint: the present one, and those after it
+        self._reason = ""  # why they do not start with restoring
         self._earlier = Failures()  # `failures`, also after forget()
         self._stored: dict[str, Any] = {}  # as Failures.failed, from earlier commands
         self._has_raised = False  # the present way has failed after its load
@@ -153,7 +154,7 @@ class Fallback:
     def choose_way(self, found: Autosave, gather: Gather) -> str:
         """Returns why to rebuild the savepoint, or an empty string to restore it. All ranks must call it."""
         ladder = self._list_ways(found, gather)
-        self._ways = ladder.ways
+        self._ways, self._reason = ladder
         if self._is_watching and self.origin:
             self._prepare(message("load-crashed"))
         return ladder.rebuilds_because
@@ -267,7 +268,7 @@ class Fallback:
         """Keeps later commands from taking the present way, unless the code changes."""
         from reitos.state.common.user_code import own_modules
         paths = [getattr(sys.modules.get(name), "__file__", None) for name in ("__main__", *own_modules)]
-        self._stored = {**self._stored, self._ways[0]: to_record(why)}
+        self._stored = self._stored | self._earlier.failed | {self._ways[0]: to_record(why)}
         self._update(failed_ways={"ways": self._stored, "code": _read_times(filter(None, paths))})
 
     def _prepare(self, why: str) -> None:
@@ -302,7 +303,7 @@ class Fallback:
         if self._has_raised:
             self._prepare_restart(replace(earlier, failed=earlier.failed | self._stored))
         elif self._ways[:2] == [RESTORE, REBUILD] and not earlier.doubt:
-            self._prepare_restart(replace(earlier, doubt=why))
+            self._prepare_restart(replace(earlier, doubt=self._file.record.get("restore_failure", why)))
         else:
             return
         for stream in sys.stdout, sys.stderr:
@@ -316,11 +317,12 @@ class Fallback:
             self._stored = {}
             self._update(failed_ways=None, own_error=None)
 
-    def on_error(self, error: str, has_progressed: bool) -> str:
+    def on_error(self, error: str, has_progressed: bool, is_external: bool) -> str:
         """Holds an exception against the present way. Returns why no way is left, if so.
 
         The attempt that has taken the savepoint may have raised the same kind of exception. That is the
-        program's own if that attempt ran from the first line, and never a reason to start over.
+        program's own if that attempt ran from the first line, and never a reason to start over. Nor is one
+        that `is_external`. Restoring only moves behind rebuilding at first, since that may not load at all.
         """
         if self._meeting and LOST_RANK.search(error):
             return ""
@@ -331,12 +333,17 @@ class Fallback:
         kind = error.partition(":")[0]
         if has_progressed:
             self._update(own_error={"kind": kind, "had_continued": bool(self._ways)})
-        if has_progressed or not self._ways or not self.is_allowed:
+        if has_progressed or is_external or not self._ways or not self.is_allowed:
+            return ""
+        if self._ways[:2] == [RESTORE, REBUILD]:
             return ""
         own = self._file.record.get("own_error", {})
         if own.get("kind") == kind and not (own["had_continued"] and self._ways[1:]):
             return ""
         self._has_raised = True
+        if losses.code_of(self._reason) == "restoring-raised":
+            self._stored[RESTORE] = to_record(self._reason)
+            self._ways = [self._ways[0], *(way for way in self._ways[1:] if way != RESTORE)]
         self._store_failure(why)
         return "" if self._ways[1:] else why
 

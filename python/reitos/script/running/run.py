@@ -11,7 +11,6 @@ from __future__ import annotations
 import ast
 import atexit
 import contextlib
-import errno
 import io
 import os
 import re
@@ -585,10 +584,9 @@ class Run:
 
     def _review_error(self, cell: RunningCell, error: BaseException) -> None:
         """Decides whether the way in which the run has continued is to blame. It may replace the process."""
-        is_external = is_out_of_memory(error) or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT)
-        if self.error and not self._keeper.is_forked and not is_external:
+        if self.error and not self._keeper.is_forked and not is_out_of_memory(error):
             has_progressed = cell.execution.has_progressed or bool(cell.applied_changes)
-            if why := self.fallback.on_error(self.error, has_progressed):
+            if why := self.fallback.on_error(self.error, has_progressed, failures.is_external(error)):
                 cell.protection.on_failed_continuation(message("no-way-left", why=why))
         cell.witness.on_error(error)
 

@@ -65,10 +65,10 @@ def review_error(cell: RunningCell, error: BaseException | None) -> None:
         return
     if execution.has_progressed or execution.inexact or cell.applied_changes or cell.rebuilding.is_setting_up:
         return
-    if cell.rebuilding.reason:
-        note_failure(cell, message("rebuilt-run-raised", error=text_of(error)))
-    else:
+    if not cell.rebuilding.reason:
         note_failure(cell, message("restoring-raised", error=text_of(error)))
+    elif not isinstance(error, ConnectionError | TimeoutError):  # the floor would only cost exactness
+        note_failure(cell, message("rebuilt-run-raised", error=text_of(error)))
 
 
 def find_reason(autosave: Autosave, is_batch: bool) -> str:
