@@ -33,7 +33,8 @@ bool audit_allows_rename(int from_dir, const char *from, int to_dir, const char 
 void audit_note_unobserved(const char *program);
 
 /* Leaves the calls of this process's interpreter to Python's audit events. `function` is any of the
- * interpreter's own. It does not apply in a fork. Call it through ctypes, with the GIL. */
+ * interpreter's own. NULL ends that, and it does not apply in a fork. Call it through ctypes,
+ * with the GIL. */
 AUDIT_EXPORT void reitos_audit_exempt(const void *function);
 /* Records that Python is about to create a file. Returns false, and records nothing, if the path
  * exists or no journal is named. For ctypes too. */

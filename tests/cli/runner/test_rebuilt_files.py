@@ -179,6 +179,36 @@ PROGRAMS = {
         subprocess.run([sys.executable, "-c", "open('out/' + 'best.pt', 'w').write('initial')"], check=True)
         log = open("out/log.txt", "a")
     """, CHECKPOINT + "    if step == 1: pathlib.Path('out/best.pt').write_text('trained')"),
+    "clearing child": program("""
+        out = "out"
+        subprocess.run([sys.executable, "-c", CLEAR], check=True)
+        assert not os.listdir(out)
+        pathlib.Path("out/config.json").write_text("{}")
+        assert subprocess.check_output(["cat", "out/config.json"]) == b"{}"
+        logging.basicConfig(filename="out/early.log", level=logging.INFO)
+        log = open("out/log.txt", "w")
+    """, CHECKPOINT + """
+    os.system(f"echo {step} > out/part{step}; ln -sf part{step} out/latest; mkdir out/empty{step}")
+    if step in (0, 6):
+        logging.info(step)
+    """, definitions="""CLEAR = 'import os, shutil; shutil.rmtree("out", True); os.mkdir("out")'"""),
+    "moving children": program("""
+        os.system("mv queue/$(ls queue | head -1) current; mv log.1 log.2; mv log log.1; mv out old")
+        os.system("mkdir -p out; echo header >> all.csv")
+    """, "os.system(f'echo {step} | tee -a log all.csv > out/{step}')",
+        files={name: name for name in ("queue/a", "queue/b", "log", "log.1", "out/older", "all.csv")}),
+    "cache": program("""
+        out = os.path.expanduser("~/.cache/results") + os.getcwd()
+        shutil.rmtree(out, ignore_errors=True)
+        os.makedirs(out)
+    """, "pathlib.Path(out, str(step)).write_text('done')",
+        "pathlib.Path('all').write_text(str(sorted(os.listdir(out))))"),
+    "log of native code": program("""
+        import ctypes
+        os.mkdir("out")
+        os.dup2(ctypes.CDLL(None).creat(b"out/log.txt", 0o644), 20)
+        os.write(20, b"header")
+    """, "os.write(20, b'%d' % step)"),
     "atomic writes": program("""
         import tempfile
         out = "out"
@@ -250,8 +280,8 @@ PROGRAMS = {
     "forked worker": with_worker("fork", "log"),
     "spawned worker": with_worker("spawn", "None"),
 }
-IN_CI = "refusing", "time stamp", "consumed inputs", "native writers"
-KILLED_SET_UPS = "time stamp", "clearing", "commands", "first contents", "mapped data"
+IN_CI = "refusing", "time stamp", "consumed inputs", "native writers", "clearing child", "moving children"
+KILLED_SET_UPS = "time stamp", "clearing", "first contents", "mapped data"
 
 
 @pytest.fixture
@@ -279,8 +309,7 @@ def test_killed_set_up_leaves_the_outputs_and_the_run_continues_twice(run, name)
     before = read_exactly(run.work)
     assert "set up" in run.attempt("rebuild", rc=KILLED, cue="kill").out
     after = read_exactly(run.work)
-    assert {path: after.get(path) for path in before if path.name != "tokens.bin"} \
-        == {path: state for path, state in before.items() if path.name != "tokens.bin"}  # a child rewrites it
+    assert {path: after.get(path) for path in before} == before
     run.attempt("rebuild", rc=KILLED, cue="again")
     run.finish("rebuild", first_step=6)
     run.assert_plain_files()
@@ -304,25 +333,60 @@ def test_contents_that_a_repair_displaces_are_kept_and_named(run):
     assert (run.work / "out/best.pt").read_text() == "trained"
 
 
-def test_what_native_code_overwrote_in_a_killed_set_up_comes_back(run):
-    run.write(PROGRAMS["native writers"])
+@pytest.mark.parametrize("name", cases(["native writers", "clearing child", "commands", "moving children"]))
+def test_what_a_killed_set_up_has_destroyed_comes_back(run, name):
+    run.write(PROGRAMS[name])
     run.attempt(rc=KILLED)
+    before = read_exactly(run.work)
     run.attempt("rebuild", rc=KILLED, cue="kill")
-    assert (run.work / "out/best.pt").read_text() == "initial"
+    assert read_exactly(run.work) != before
     run.finish("rebuild")
     run.assert_plain_files()
 
 
-@pytest.mark.extended
-def test_overwritten_file_of_a_child_program_is_kept_and_named(run):
+def test_file_that_another_writer_saves_during_the_set_up_stays(run):
     run.write(program("""
+        os.makedirs("out", exist_ok=True)
+        if os.access("cue-kill", os.F_OK):
+            subprocess.run("echo mine > out/note", shell=True, env={**os.environ, "REITOS_WRITES": ""})
+        shutil.rmtree("out")
         os.mkdir("out")
-        subprocess.run([sys.executable, "-c", "open('out/' + 'rows.csv', 'w').write('header')"], check=True)
-    """, "if step < 2: os.system(f'echo {step} >> out/rows.csv')"))
+    """, "pathlib.Path('out', str(step)).touch()"))
     run.attempt(rc=KILLED)
-    kept = ".after-savepoint/out/rows.csv.after-savepoint"
-    assert f"contents are kept in {kept}" in run.attempt("rebuild").err
-    assert (run.work / kept).read_text() == "header0\n1\n"
+    run.finish("rebuild")
+    assert (run.work / "out/note").read_text() == "mine\n"
+
+
+def test_file_that_cannot_be_put_back_is_named_and_the_others_return(run):
+    run.write(program("""
+        subprocess.run("echo initial | tee held > best", shell=True, check=True)
+        subprocess.Popen("exec 3> held; echo; exec cat", shell=True, stdin=os.pipe()[0],
+                         stdout=-1).stdout.read(1)
+    """, "if step == 1: os.system('echo trained | tee held > best')"))
+    run.attempt(rc=KILLED)
+    done = run.attempt("rebuild")
+    assert "NOT returned to the savepoint: held." in done.err and "Verified" not in done.err
+    assert (run.work / "best").read_text() == "trained\n"
+    assert "trained\n" in [path.read_text() for path in run.work.glob(".after-savepoint/held*")]
+
+
+def test_output_that_an_unobserved_program_has_changed_is_named(run):
+    run.write(program("subprocess.run('echo initial > best', shell=True, env={'REITOS_WRITES': ''})",
+                      "if step == 1: pathlib.Path('best').write_text('trained')"))
+    run.attempt(rc=KILLED)
+    done = run.attempt("rebuild")
+    assert "has changed or deleted them: best." in done.err and "Verified" not in done.err
+
+
+@pytest.mark.extended
+def test_checkpoint_that_safetensors_replaces_comes_back(run):
+    run.python = ML_PYTHON
+    run.write(program("save_file({'step': numpy.array([-1])}, 'best')",
+                      "if step == 1: save_file({'step': numpy.array([step])}, 'best')",
+                      definitions="import numpy\nfrom safetensors.numpy import save_file"))
+    run.attempt(rc=KILLED)
+    run.finish("rebuild")
+    run.assert_plain_files()
 
 
 @pytest.mark.extended

@@ -292,6 +292,25 @@ def test_unforeseen_write_stops_the_fork(project):
     assert "would write these files of a" in project.train("c", 0.1, "--fork", "a", "--apply", rc=2).err
 
 
+def test_child_of_a_fork_cannot_follow_a_path_within_a_text(project):
+    project.use(loop('command = command or f"echo RATE > {args.out}/last"\n'
+                     '    os.system(command.replace("RATE", str(args.lr)))',
+                     before="os.makedirs(args.out)\ncommand = ''"))
+    project.train("a", 0.5, kill=2)
+    assert "runs/a/last belongs to a" in project.fork("--apply", rc=1).err
+    assert (project.work / "runs/a/last").read_text() == "0.5\n"
+
+
+def test_later_result_of_the_original_is_safe_from_a_child_of_the_fork(project):
+    project.use(loop("rate = args.lr", after='os.system(f"echo {rate} > model.txt")'))
+    project.train("a", 0.5, kill=2)
+    project.fork("--apply", kill=4)
+    project.train("a", 0.5)
+    assert "model.txt exists" in project.fork(rc=1).err
+    assert (project.work / "model.txt").read_text() == "0.5\n"
+    assert "would write these files of a" in project.train("c", 0.1, "--fork", "a", "--apply", rc=2).err
+
+
 def test_running_original_keeps_the_result_of_its_fork(project):
     after = 'os.makedirs(args.out, exist_ok=True); Path(args.out, "result.txt").write_text(str(rate))'
     project.use(loop("rate = args.lr", after=after))
@@ -305,8 +324,10 @@ def test_running_original_keeps_the_result_of_its_fork(project):
     assert "may write the same files as a" in project.fork("--apply", out="runs/a").err
     release.touch()
     assert original.wait(DEADLINE) == 0
-    assert tree(project.work / "runs/a") == {"result.txt": b"0.5", "result.txt.fork-b": b"0.25"}
-    assert "is kept as runs/a/result.txt.fork-b" in (project.image / "errors").read_text()
+    assert tree(project.work / "runs/a") == {"result.txt": b"0.5"}
+    kept = ".after-savepoint/runs/a/result.txt.fork-b.after-savepoint"
+    assert (project.work / kept).read_text() == "0.25"
+    assert f"is kept as {kept}" in (project.image / "errors").read_text()
 
 
 def test_fork_stops_at_a_path_that_the_original_has_taken_over(project):
@@ -320,7 +341,8 @@ def test_fork_stops_at_a_path_that_the_original_has_taken_over(project):
     project.train("a", 0.5)
     release.touch()
     assert fork.wait(DEADLINE) == 1
-    assert (best.read_text(), (project.work / "best.txt.fork-b").read_text()) == ("0.5", "0.25")
+    [kept] = project.work.glob(".after-savepoint/best.txt.fork-b*")
+    assert (best.read_text(), kept.read_text()) == ("0.5", "0.25")
 
 
 def test_stopped_fork_continues_with_another_output_setting(project):

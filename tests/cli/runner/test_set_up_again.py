@@ -267,6 +267,25 @@ def test_accepted_set_up_writes_its_caches_and_runs_its_programs(project):
     assert len(os.listdir(project.work / "runs")) == 1
 
 
+PREPARING = """
+import os, pathlib
+SIZE = 3
+os.makedirs("data", exist_ok=True)
+os.system(f"rm -rf out; mkdir -p out; echo {SIZE} > data/tokens; echo initial > data/best")
+for epoch in range(4):
+    os.system(f"cp data/tokens out/{epoch}" + "; echo trained > data/best" * (epoch == 0))
+    save_if(epoch == 1); kill_if(epoch == 2)
+"""
+
+
+def test_program_of_an_accepted_set_up_prepares_data_again_and_destroys_no_result(project):
+    project.start(CLASSES + PREPARING)
+    project.edit("SIZE = 3", "SIZE = 2")
+    assert "other contents are kept" in project.finish("apply").err
+    assert [(project.work / f"out/{epoch}").read_text() for epoch in range(4)] == ["3\n", "3\n", "2\n", "2\n"]
+    assert (project.work / "data/best").read_text() == "trained\n"
+
+
 def test_set_up_that_fails_outside_the_sandbox_leaves_the_saved_files(project):
     project.start(CLASSES + CACHES)
     project.edit("SIZE = 3", "SIZE = 2")

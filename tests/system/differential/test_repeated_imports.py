@@ -218,7 +218,7 @@ def test_the_package_of_a_main_module(cli, package):
 
 
 def test_loading_a_variable_leaves_the_files_of_its_run_alone(cli):
-    kill_script(cli, "open('log', 'w').close()\nclass Model: pass",
+    kill_script(cli, "open('log', 'w').close()\nsubprocess.check_output(['rm', 'log'])\nclass Model: pass",
                 "model = project.Model(); print(step, file=open('log', 'a'), flush=True)")
     env = {**cli.env, "PYTHONPATH": str(BUILD / "python"), "PATH": f"{BUILD}:{cli.env['PATH']}"}
     subprocess.run([PYTHON, "-c", "import reitos; reitos.load('train.py', 'model')"], cwd=cli.work, env=env,
@@ -354,13 +354,33 @@ def start():
 def ask(text, worker=start()):
     os.write(worker.stdin.fileno(), text + b'\\n')
     return worker.stdout.readline().decode()
-os.system('echo started > ready &') if os.path.exists('cue-kill') else None
 """, "print(project.ask(b'%d' % step), end='')")
     cli.env["REITOS_CONTINUE"] = "changed-outputs"
     done = cli(*RUN)
     assert done.out.endswith("2\n3\n")
     assert "errors when it is imported, and could not be connected" in done.err
-    assert "was not started again" in done.err
+
+
+def test_what_native_code_and_needed_programs_destroy_is_put_back(cli):
+    kill_script(cli, """\
+import ctypes
+subprocess.check_output([sys.executable, '-c', 'import shutil; shutil.rmtree("out", True)'])
+os.mkdir('out')
+os.close(ctypes.CDLL(None).creat(b'best', 0o644))
+def log(row, file=open('out/log', 'w')): print(row, file=file, flush=True)
+""", "project.log(step); project.Path(f'out/{step}').touch(); step or project.Path('best').write_text('0')")
+    cli(*RUN)
+    assert sorted(os.listdir(cli.work / "out")) == [*"0123", "log"]
+    assert (cli.work / "out/log").read_text() == "0\n1\n2\n3\n" and (cli.work / "best").read_text() == "0"
+
+
+def test_a_large_file_that_changes_in_place_is_named(cli):
+    for name in "changed", "read":
+        with open(cli.work / name, "w") as file:
+            file.truncate(300 << 20)
+    kill_script(cli, "open('read', 'r+').close()\nopen('changed', 'r+b', 0).write(b'x')", "print(step)")
+    cli.env["REITOS_CONTINUE"] = "changed-outputs"
+    assert "NOT returned to the savepoint: changed." in cli(*RUN).err
 
 
 def test_an_import_on_first_use_does_not_seed_again(cli):

@@ -160,21 +160,6 @@ def _():
     return safetensors.numpy.load_file("a.safetensors")["a"].tolist()
 
 
-@use("tokenizers", "common.native_writes:_watching")
-def _():
-    import tokenizers
-    tokenizers.Tokenizer(tokenizers.models.WordLevel({"a": 0}, "a")).save("tokenizer.json")
-    return tokenizers.Tokenizer.from_file("tokenizer.json").get_vocab()
-
-
-@use("h5py", "common.native_writes:_watching", environment="objects")
-def _():
-    import h5py
-    with h5py.File("a.h5", "w") as file:
-        file["a"] = [1, 2]
-        return file["a"][:].tolist()
-
-
 @use("datasets", "adapters.datasets:_extended")
 def _():
     import datasets

@@ -38,6 +38,6 @@ def test_results_equal_plain_python(environment, tmp_path):
 
 def test_every_adapter_that_patches_is_broken_here():
     declarations = runpy.run_path(str(REPO / "python/reitos/doctor/patch_list.py"))["read_declarations"]()
-    # Their patches only register the library's own exit handler, and bind a native method.
-    without_recorder = {"trackio", "numpy"}
+    # Their patches only register the library's own exit handler, bind a native method, and drop a cache.
+    without_recorder = {"trackio", "numpy", "tokenizers"}
     assert {each.adapter for each in declarations if each.adapter} == set(USES) | without_recorder

@@ -77,6 +77,7 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: Written | None, 
     if APPLY in chosen():
         written = rewritten.leave_out(files.find_log(written.log), written)
     found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
+    cell.execution.changed_outputs = {*found.replaced, *found.erased, *found.old_checkpoints}
     if found.old_checkpoints:
         notice = message("checkpoints-deleted", files=newer_work.list_files(found.old_checkpoints))
         plan.add(Change(Kind.FILE, "old checkpoints", Verdict.CERTAIN, note=notice, notice=notice,

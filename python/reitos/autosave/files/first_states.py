@@ -24,6 +24,8 @@ from reitos.state.process.moved_folder import after_arrival
 
 CREATED = "created"
 DOWNLOADED = "downloaded"  # created, but as an input
+PREPARED = "prepared"  # written by a child process, perhaps as an input
+ORIGINS = CREATED, DOWNLOADED, PREPARED
 UNKNOWN = "unknown"  # it existed, and its contents were not kept
 
 # One of the above, the first contents, or the first size of a file that has only grown.
@@ -46,7 +48,7 @@ def is_downloading(frame: types.FrameType | None) -> bool:
 
 
 def origin_of(path: str, states: Mapping[str, State]) -> str | None:
-    """Returns CREATED or DOWNLOADED if the path or a folder above it is, whichever is nearest."""
+    """Returns one of the ORIGINS if the path or a folder above it has one, whichever is nearest."""
     while path:
         state = states.get(path)
         if isinstance(state, str) and state != UNKNOWN:
@@ -104,7 +106,7 @@ class FirstStates:
             self._states[path] = CREATED
             self._folders_of_children.add(path)
         elif state is None:
-            self._states[path] = DOWNLOADED if observed.is_childs else CREATED
+            self._states[path] = PREPARED if observed.is_childs else CREATED
 
     def _note_prepared(self, folder: str) -> None:
         """Counts a folder that children have both made and filled as an input, like an unpacked data set.
@@ -114,17 +116,12 @@ class FirstStates:
         while folder and self._folders_of_children:
             if folder in self._folders_of_children:
                 self._folders_of_children.remove(folder)
-                self._states[folder] = DOWNLOADED
+                self._states[folder] = PREPARED
             folder = folder.rpartition("/")[0]
 
     def has_created(self, path: str) -> bool:
         """Returns whether the run has created this resolved path, or a folder above it."""
         return origin_of(path, self._states) is not None
-
-    def note_created(self, path: str) -> None:
-        """Notes a file that native code has just created."""
-        if not origin_of(path, self._states) and len(self._states) < ENTRIES_MAX:
-            self._states.setdefault(path, CREATED)
 
     def _note(self, path: str, change: Change, caller: types.FrameType | None) -> None:
         state = self._states.get(path)
@@ -162,7 +159,7 @@ class FirstStates:
         """Returns the record for a savepoint. Now and then, it forgets created paths that are gone again."""
         if len(self._states) > min(2 * self._pruned_length + 100, ENTRIES_MAX - 1):
             self._states = {path: state for path, state in self._states.items()
-                            if state not in (CREATED, DOWNLOADED) or os.path.lexists(path)}
+                            if state not in ORIGINS or os.path.lexists(path)}
             self._pruned_length = len(self._states)
             self._seen.clear()
         return dict(self._states)

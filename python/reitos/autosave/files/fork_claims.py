@@ -2,7 +2,7 @@
 
 Neither run can know which files the other will write later. A fork therefore *claims* each result that it
 creates outside its own places, with a small file beside the original's undo logs. The original looks for a
-claim before it changes a file. If there is one, it gives the fork's file another name, and marks the folder as
+claim before it changes a file. If there is one, it moves the fork's file aside, and marks the folder as
 shared. There, the fork replaces only the files that it still has a claim on (checks/fork_guard.py).
 
 If the file cannot be kept, FileNotKept stops the original before the call. All paths are resolved.
@@ -13,14 +13,14 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import pathlib
 import re
-from collections.abc import Iterable, Iterator
+import shutil
+from collections.abc import Callable, Iterator
 
 from reitos import _state
 from reitos.autosave.files import aside, events
 from reitos.autosave.files.events import Change
-from reitos.autosave.files.kept_copies import SUFFIX, unused_name
+from reitos.autosave.files.kept_copies import name_for
 from reitos.autosave.files.later_files import FileNotKept
 from reitos.autosave.files.rewind import shown
 from reitos.wording.messages import message
@@ -37,17 +37,6 @@ def _muted() -> Iterator[None]:
         yield
     finally:
         _state.mute_effects(was_muted)
-
-
-def _choose_kept_name(path: str, fork: str) -> str:
-    """Returns an unused name beside the file, which says whose it is."""
-    label = re.sub(r"[^\w.-]", "_", fork, flags=re.ASCII)[:NAME_LENGTH_MAX]
-    stem = f"{unused_name(path).rpartition(SUFFIX)[0]}.fork-{label}"
-    kept, number = stem, 1
-    while os.path.lexists(kept):
-        number += 1
-        kept = f"{stem}-{number}"
-    return kept
 
 
 class ForkClaims:
@@ -70,22 +59,6 @@ class ForkClaims:
             with open(self._entry("file", path), "wb") as file:
                 file.write(os.fsencode(fork))
 
-    def add_places(self, paths: Iterable[str]) -> None:
-        """Records the folders and files that a fork starts with, unless the original has been deleted.
-
-        Raises OSError.
-        """
-        if os.path.isdir(os.path.dirname(self.folder)):
-            os.makedirs(self.folder, exist_ok=True)
-            for path in paths:
-                pathlib.Path(self._entry("place", path)).touch()
-
-    def is_forks(self, path: str) -> bool:
-        """Returns whether any fork has claimed the path, or has started with it or a folder around it."""
-        places = path, *map(str, pathlib.Path(path).parents)
-        entries = self._entry("file", path), *(self._entry("place", place) for place in places)
-        return any(map(os.path.exists, entries))
-
     def may_be_originals(self, path: str) -> bool:
         """Returns whether the path has no claim, and lies in a folder that both runs have written to."""
         is_shared = os.path.exists(self._entry("shared", os.path.dirname(path)))
@@ -99,12 +72,12 @@ class ForkClaims:
             return []
         path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
         # After a rename, a fork that has the file open keeps writing its own. The other calls must find a file.
-        notices = [self._keep(path, os.rename if change.kind == events.WRITE else aside.copy)]
+        notices = [self._keep(path, shutil.move if change.kind == events.WRITE else aside.copy)]
         if change.target:
-            notices.append(self._keep(events.resolved(change.target, False), os.rename))
+            notices.append(self._keep(events.resolved(change.target, False), shutil.move))
         return list(filter(None, notices))
 
-    def _keep(self, path: str, method: aside.Method) -> str:
+    def _keep(self, path: str, method: Callable[[str, str], object]) -> str:
         """Ends the claim on a path, if there is one. Returns a notice if a file was kept."""
         claim = self._entry("file", path)
         if not os.path.exists(claim):
@@ -117,8 +90,9 @@ class ForkClaims:
                 os.replace(claim, shared)  # first, because the calls below may raise audit events of their own
                 if not os.path.isfile(path):
                     return ""
-                kept = _choose_kept_name(path, fork)
+                label = re.sub(r"[^\w.-]", "_", fork, flags=re.ASCII)[:NAME_LENGTH_MAX]
                 try:
+                    kept = name_for(f"{path}.fork-{label}")
                     method(path, kept)
                 except OSError:
                     self.add(path, fork)

@@ -97,12 +97,28 @@ def _fit(path: str) -> bytes:
     return encoded if len(encoded) <= TEXT_BYTES_MAX else b""
 
 
-def exempt_interpreter() -> bool:
-    """Leaves this process's own Python calls to audit events. Returns False if the library is not loaded."""
-    exempt = getattr(ctypes.pythonapi, "reitos_audit_exempt", None)
-    if exempt:
-        exempt(ctypes.pythonapi.Py_IsInitialized)
-    return exempt is not None
+def peek(folder: str, start: int = 0) -> tuple[list[Observed], int]:
+    """Returns the records from `start` on, and their end, for a journal that nobody drains."""
+    start = max(start, HEADER_BYTES)
+    try:
+        with open(os.path.join(folder, "journal"), "rb") as file:
+            file.seek(start)
+            records, length = decode(file.read(), os.getpid())
+    except FileNotFoundError:
+        return [], start
+    return records, start + length
+
+
+def is_loaded() -> bool:
+    """Returns whether this process has the library."""
+    return hasattr(ctypes.pythonapi, "reitos_audit_exempt")
+
+
+def exempt_interpreter(is_exempt: bool = True) -> bool:
+    """Leaves this process's own Python calls to audit events, or else records them too. Returns is_loaded()."""
+    if is_loaded():
+        ctypes.pythonapi.reitos_audit_exempt(ctypes.pythonapi.Py_IsInitialized if is_exempt else None)
+    return is_loaded()
 
 
 @contextlib.contextmanager
@@ -136,6 +152,7 @@ class Journal:
         self._ignored = ignored
         self._path = os.path.join(folder, "journal")
         self._marks = os.path.join(folder, "marks")
+        self._has_marks = False  # those of an earlier process do not count
         self._read = (0, 0)  # the size and mode of the journal when it was last read
         self._has_old = True  # a journal that was replaced may still get a record
 
@@ -155,7 +172,7 @@ class Journal:
         is_ours = self._ignored and not pathlib.Path(working).is_relative_to(self._ignored)
         return SETTINGS.pack(time.time_ns(), keeping.precious_from_ns, keeping.precious_until_ns,
                              file_prefix.COPY_BYTES_MAX, keeping.update_bytes_max, keeping.for_undo,
-                             os.path.isdir(self._marks), _fit(self._ignored + os.sep) if is_ours else b"",
+                             self._has_marks, _fit(self._ignored + os.sep) if is_ours else b"",
                              _fit(working) or _fit(self.folder))
 
     def _replace(self) -> None:
@@ -182,6 +199,7 @@ class Journal:
             link = f"{self._marks}/{path.rstrip(os.sep)}.mark"
             os.makedirs(os.path.dirname(link), exist_ok=True)
             os.symlink(answer, link)
+        self._has_marks = True
         self.configure(self.keeping)
 
     def has_news(self) -> bool:
@@ -207,7 +225,7 @@ class Journal:
             for fd, position in positions.items():
                 os.pwrite(fd, POSITION.pack(position, os.getpid()), 0)
         for each in found:
-            if os.path.dirname(each.kept) == self.folder:
+            if each.kept.startswith(self.folder + os.sep):  # perhaps through a link; see repairs.py
                 pathlib.Path(each.kept).unlink(missing_ok=True)
         self._has_old = self._read[0] > ROTATED_BYTES
         if self._has_old:

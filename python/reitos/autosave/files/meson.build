@@ -25,6 +25,7 @@ module_files = files(
   'records.py',
   'removed_paths.py',
   'reopening.py',
+  'repairs.py',
   'rewind.py',
   'series.py',
   'spare_logs.py',

@@ -36,7 +36,7 @@ def _is_descendant(pid: int) -> bool:
     return pid in ours
 
 
-def _written_by(pid: int, paths: Collection[str]) -> set[str]:
+def written_by(pid: int, paths: Collection[str]) -> set[str]:
     found = set()
     for entry in os.scandir(f"/proc/{pid}/fd"):
         with contextlib.suppress(OSError):  # it has been closed
@@ -52,7 +52,7 @@ def held_by_others(paths: Collection[str]) -> set[str]:
     deadline = time.monotonic() + SEARCH_S
     for pid in sorted(map(int, filter(str.isdecimal, os.listdir("/proc") if paths else ())), reverse=True):
         with contextlib.suppress(OSError):  # it has ended, or is another user's
-            if (written := _written_by(pid, paths)) and not _is_descendant(pid):
+            if (written := written_by(pid, paths)) and not _is_descendant(pid):
                 found |= written
         if time.monotonic() > deadline:
             break
@@ -72,7 +72,7 @@ class ChildrensFiles:
         for pid, paths in list(self._by_process.items()):
             del self._by_process[pid]
             with contextlib.suppress(OSError):  # it has ended
-                if still_open := _written_by(pid, paths):
+                if still_open := written_by(pid, paths):
                     self._by_process[pid] = still_open
         return set().union(*self._by_process.values())
 

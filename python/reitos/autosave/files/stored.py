@@ -27,6 +27,7 @@ class Written:
     first: dict[str, Any] | None = None  # what each path held before the run; see first_states.py
     removed: list[str] = field(default_factory=list)  # see removed_paths.py
     later: dict[str, Any] | None = None  # see Gaps.capture(); only a run that has been continued has it
+    revised: list[str] | None = None  # see WrittenPaths.revised
 
     # WrittenFiles.capture() leaves these to Execution.capture_files().
     outputs: dict[str, list[Any]] = field(default_factory=dict)  # by path, the fields of checks.outputs.Output

@@ -341,12 +341,6 @@ class UndoLog:
             return False
         return observed.was.mtime_ns > name.left.mtime_ns  # `left` may have been read after the call
 
-    def note_created(self, path: str) -> None:
-        """The cell has just created the file, whose name was not known before."""
-        if path not in self.changes.names and len(self.changes.names) < self._names_max:
-            self.in_use.add(path)
-            self._write(Name(path, None))
-
     def _first_sight(self, path: str, now: Node | None) -> Name:
         if now is None or self._is_in_new_folder(path):
             return Name(path, None)

@@ -67,6 +67,7 @@ from reitos.state.common.ignored_paths import is_cached_data, is_followed, is_to
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import abridged
 from reitos.state.common.timeline import Point
+from reitos.state.common.user_code import is_users_frame
 from reitos.state.frames import NotResumable
 from reitos.state.objects import compressed_logs
 from reitos.state.objects.open_files import Content, Reopened
@@ -106,6 +107,7 @@ class WrittenFiles:
         self.lineage, self._has_one_lineage = "", False
         self.ranks: Ranks | None = None
         self.guard: Callable[[Change, Callable[[str], bool]], None] | None = None  # see checks/fork_guard.py
+        self.stop: BaseException | None = None  # set by that guard, if a change that it forbids was attempted
         self.observed: Event[[Observed]] = Event()  # each record of the journal, while its kept file exists
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
         self.console_logs: set[str] = set()  # where a script's standard output and error go
@@ -486,7 +488,7 @@ class WrittenFiles:
     @contextlib.contextmanager
     def _native_write(self, path: str, manner: native_writes.Manner) -> Iterator[None]:
         """From any thread: surrounds a library's call that writes the file without an audit event."""
-        if manner is not native_writes.Manner.CREATED and not self._is_inside:
+        if not self._is_inside:
             self._guard_native_write(path)
         if os.getpid() != self._pid:
             yield
@@ -505,13 +507,6 @@ class WrittenFiles:
     def _before_native_write(self, path: str, manner: native_writes.Manner) -> list[str]:
         """Returns the paths that may change. Its own calls raise audit events, like the cell's."""
         if self._is_inside:
-            return []
-        if manner is native_writes.Manner.CREATED:
-            if self._is_followed(os.path.realpath(path)):
-                with self._exclusive():
-                    self._first.note_created(os.path.realpath(path))
-                    self._for_each_log(UndoLog.note_created, os.path.realpath(path))
-            self._on_event("open", (path, "a", os.O_WRONLY | os.O_APPEND))
             return []
         paths = []
         try:
@@ -630,7 +625,7 @@ class WrittenFiles:
         """Tells the library which files the logs and later_files.py would keep."""
         keeping = Keeping()
         if self._is_watching:
-            precious = (0, FOR_EVER_NS) if self._later.is_paused else self._later.gaps.span()
+            precious = (0, FOR_EVER_NS) if self._later.is_paused or self.guard else self._later.gaps.span()
             keeping = Keeping(is_savepoint or bool(self._logs) or self._later.is_active, *precious)
             self._set_heartbeat()
         self.observer.configure(keeping, is_savepoint)
@@ -698,6 +693,28 @@ class WrittenFiles:
             if self._is_watching and self._is_users(path) and not is_tools_own(path):
                 self._for_each_log(UndoLog.note_unkept, path)
 
+    def set_guard(self, guard: Callable[[Change, Callable[[str], bool]], None]) -> None:
+        """Also makes the library keep every file that it would destroy, so that the guard can put it back."""
+        with self._exclusive():
+            self.guard = guard
+            self._configure()
+
+    def has_created(self, path: str) -> bool:
+        """Returns whether the run has created this resolved path, or a folder above it."""
+        return self._first.has_created(path)
+
+    def raise_stop(self) -> None:
+        """Raises `stop`, if the journal so far gives a reason for one."""
+        with self._exclusive():
+            self._collect()
+            stop, self.stop = self.stop, None
+        if stop:
+            raise stop from None
+
+    def _stop_users_code(self) -> None:
+        if is_users_frame(sys._getframe(1)):  # otherwise the next heartbeat asks again
+            self.raise_stop()
+
     # ---- other writers ----
 
     def _find_other_writers(self) -> None:
@@ -725,6 +742,8 @@ class WrittenFiles:
                 self._set_heartbeat()
                 self._collect()
                 self._find_other_writers()
+                if self.stop:
+                    _state.call_in_main_thread(self._stop_users_code)
                 of_children = self._children.find_open()
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
@@ -752,10 +771,11 @@ class WrittenFiles:
                      if not is_tools_own(path) and os.path.isfile(path)}
             first = self._first.capture()
             removed = self._removed.capture()
+            revised = sorted(self._paths.revised)
         now = time.time_ns()
         signatures = {path: without_log.signature(path) for path in paths}
         later = self._later.gaps.capture() if self._later.gaps else None
-        return Written(f"{execution}-{now}", now, self.stopping, signatures, first, removed, later)
+        return Written(f"{execution}-{now}", now, self.stopping, signatures, first, removed, later, revised)
 
     def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True,
                   point: Point | None = None, is_successor: bool = False) -> None:
@@ -882,6 +902,7 @@ class WrittenFiles:
             self._closes.stop()  # it has counted the undo's own writes
             for path in written.signatures:
                 self._paths.add(path, is_content=True)
+            self._paths.revised = set(map(after_arrival, written.revised or ()))
             for writer in writers:
                 self._resume_writer(writer)
             for path in (*of_imports, *other_writers.worker_logs):

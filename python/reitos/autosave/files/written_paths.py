@@ -75,12 +75,14 @@ class WrittenPaths:
         self._entries: dict[str, _Entry] = {}  # in the order of their last changes
         self._cell = ""
         self._run = 0
+        self.revised: set[str] = set()  # the first paths that the cell has written more than once
         self.is_complete = True  # for the running or last cell
         self.readers: list[PathReader] = []
 
     def begin(self, cell: str) -> None:
         self._cell = cell
         self._run += 1
+        self.revised = set()
         self.is_complete = True
 
     def note_unknown(self) -> None:
@@ -100,6 +102,9 @@ class WrittenPaths:
     def add(self, path: str, is_content: bool) -> None:
         self.announce(path)
         earlier = self._entries.pop(path, None)
+        is_revised = is_content and earlier is not None and earlier.is_content and earlier.run == self._run
+        if is_revised and len(self.revised) < RECENT_MAX:
+            self.revised.add(path)
         is_content |= earlier is not None and earlier.is_content
         self._entries[path] = _Entry(self._cell, self._run, is_content)
         if len(self._entries) > PATHS_MAX:

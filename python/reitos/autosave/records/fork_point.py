@@ -14,7 +14,6 @@ class ForkPoint:
     name: str  # of the original, for messages
     lineage: str  # its history
     log: str | None  # the folder of the savepoint's undo log, which the fork only reads
-    started_ns: int  # when the original first started
     key: str  # of the fork's own savepoints
     leftovers: set[str]  # the files of an earlier attempt to fork, which a dry run has not removed
     # Stores the guard's record, the paths that are about to be created, and the name of the fork's first log.

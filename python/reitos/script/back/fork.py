@@ -18,7 +18,6 @@ from typing import Any
 
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
-from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.records import verdict
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel.keeper import Keeper
@@ -143,13 +142,10 @@ class ForkChoice:
         def commit(guard: dict[str, Any], paths: list[str], log: str) -> None:
             file.confirm_switch(fork={**asdict(source), "guard": guard},
                                 fork_start={"paths": paths, "log": log})
-            folders = set(paths)
-            ForkClaims(self._find_logs(source)).add_places(
-                path for path in paths if os.path.dirname(path) not in folders)
 
         log = self._find_log(source, found.undo_log)
-        point = ForkPoint(source.name, source.lineage, log, record.get("started_ns", 0), file.key,
-                          set(leftovers), commit, self._read_own_name(), self._find_logs(source))
+        point = ForkPoint(source.name, source.lineage, log, file.key, set(leftovers), commit,
+                          self._read_own_name(), self._find_logs(source))
         return replace(found, fork=point, name="", parent=None, previous=None, point=None, is_earlier=False,
                        undo_log="", verification=None)
 
@@ -167,7 +163,10 @@ class ForkChoice:
         """Protects the original's files from the script, which is about to run."""
         recorded = self._file.record.get("fork")
         if recorded:
-            self._keeper.files.guard = ForkGuard(**recorded["guard"]).check
+            try:
+                ForkGuard(**recorded["guard"]).protect(self._keeper.files)
+            except OSError as error:
+                raise self.refuse(message("fork-guard-failed", why=error)) from error
         if recorded and found and found.fork:
             self.has_just_forked = True
             report(message("forked", run=recorded["name"], version=recorded["version"]))

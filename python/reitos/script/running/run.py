@@ -593,7 +593,11 @@ class Run:
     def execute(self, code: types.CodeType) -> None:
         try:
             self._script.import_package()
-            exec(code, self._host.namespace)  # noqa: S102
+            try:
+                exec(code, self._host.namespace)  # noqa: S102
+            finally:
+                if self._keeper.files.guard and not self._keeper.is_forked:
+                    self._keeper.files.raise_stop()  # it explains the error of a refused call, if there is one
             self._require_loaded(None)
             self._has_succeeded = True
         except SystemExit as error:

@@ -1,6 +1,6 @@
 """TensorFlow's summary writers. A restored one starts a new event file in the same folder on first use.
 
-An event file is announced as the cell's own, so continuing cuts the events that followed the savepoint.
+A savepoint counts an event file among its open ones, so continuing cuts the events that followed the savepoint.
 Stored states name restore_writer and restore_defaults.
 """
 
@@ -14,7 +14,6 @@ from typing import Any
 
 from reitos.adapters import Unsaveable
 from reitos.patches.patching import Patch
-from reitos.state.common import native_writes
 from reitos.state.objects import open_files
 from reitos.wording.stored_reasons import stored_reason
 
@@ -59,8 +58,6 @@ def watch_writers(patch: Patch, module: Any) -> None:
         if options:
             with patch.recording(writer):
                 writer._reitos_options, writer._reitos_files = options, _own_files(options["logdir"]) - earlier
-                for path in writer._reitos_files:
-                    native_writes.announce_created(path)
 
     patch.replace(module._ResourceSummaryWriter, "__init__", create)
 

@@ -13,7 +13,7 @@ import weakref
 from typing import Any
 
 from reitos.adapters import Unsaveable
-from reitos.state.common import native_files, native_writes
+from reitos.state.common import native_files
 from reitos.state.objects import substitutes
 from reitos.state.objects.built_in import BuiltIn
 from reitos.wording.stored_reasons import stored_reason
@@ -21,7 +21,6 @@ from reitos.wording.stored_reasons import stored_reason
 adapter = BuiltIn("h5py", tested="3.16")
 adapter.needs("h5py._objects", "phil")
 adapter.needs("h5py._hl.base", "HLObject")
-FILES = adapter.patch("h5py.File.__init__", "Announces a new file, so that it can return to a savepoint.")
 
 KIND = "open HDF5 file"
 # Path, name, mode, libver, chunk cache, and the number of the handle among those of the file.
@@ -143,14 +142,3 @@ def reopen(location: Location, name: bytes | None) -> Any:
 def reopen_attributes(location: Location, name: bytes | None) -> Any:
     owner = reopen(location, name or b"/")
     return owner if isinstance(owner, substitutes.Lost) else owner.attrs
-
-
-def _created_path(file: Any, name: object = None, mode: object = "r", *args: Any, **named: Any) -> object:
-    """Keras writes its weights in this way. Other drivers keep the data in memory or in several files."""
-    has_driver = bool(args and args[0] or named.get("driver"))
-    return name if mode in ("w", "w-", "x") and not has_driver else None
-
-
-@adapter.on_import("h5py")
-def announce_files(h5py: Any) -> None:
-    native_writes.announce(FILES, h5py.File, "__init__", _created_path)

@@ -21,7 +21,6 @@ from typing import Any
 
 from reitos import _state
 from reitos.adapters import Unsaveable
-from reitos.state.common import native_writes
 from reitos.state.objects import findings
 from reitos.state.objects.built_in import BuiltIn
 from reitos.wording.stored_reasons import stored_reason
@@ -32,8 +31,6 @@ adapter.needs("lightgbm.basic", "_LIB", "_LOGGER", "_INFO_METHOD_NAME", "_WARNIN
               "Booster.free_dataset")
 RAW_DATA = adapter.patch("lightgbm.Dataset.construct; lightgbm.Booster.__init__, add_valid, free_dataset",
                          "Keeps the raw data during training, from which a restore computes the scores.")
-FILES = adapter.patch("lightgbm.Booster.save_model",
-                      "Announces the file, so that it can return to a savepoint.")
 
 UNEXPORTED = "init_score", "position"
 # The values with which the trees are all of a booster's state.
@@ -199,8 +196,3 @@ def restore_booster(model: str, params: dict[str, Any], datasets: list[Any], raw
 
 def restore_attributes(booster: Any, attributes: dict[str, Any]) -> None:
     vars(booster).update(attributes)
-
-
-@adapter.on_import("lightgbm")
-def announce_files(lightgbm: Any) -> None:
-    native_writes.announce(FILES, lightgbm.Booster, "save_model", native_writes.second_argument("filename"))

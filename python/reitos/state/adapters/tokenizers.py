@@ -1,4 +1,4 @@
-"""Hugging Face's tokenizers. Each checkpoint of Transformers' Trainer has a file that it writes.
+"""Hugging Face's tokenizers.
 
 Stored states name restore_unigram(), set_unigram_state() and set_splitting_state().
 """
@@ -9,12 +9,10 @@ import json
 from typing import Any
 
 from reitos.state.adapters import _tokenizer_texts
-from reitos.state.common import native_writes
 from reitos.state.objects import native_properties
 from reitos.state.objects.built_in import BuiltIn
 
 adapter = BuiltIn("tokenizers", tested="0.23")
-FILES = adapter.patch("tokenizers.Tokenizer.save", "Announces the file, so that it can return to a savepoint.")
 CHANGES = adapter.patch("tokenizers.Tokenizer.train, train_from_iterator, model and __setstate__",
                         "Notices changes of a vocabulary, so that an unchanged one is serialized only once.")
 
@@ -22,7 +20,6 @@ CHANGES = adapter.patch("tokenizers.Tokenizer.train, train_from_iterator, model 
 @adapter.on_import("tokenizers")
 def install_patches(module: Any) -> None:
     _tokenizer_texts.watch(CHANGES, module.Tokenizer, module.models.Model)
-    native_writes.announce(FILES, module.Tokenizer, "save", native_writes.second_argument("path"))
 
 
 @adapter.exact_reducer("tokenizers.models.Unigram")

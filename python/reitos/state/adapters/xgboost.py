@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 from reitos import _state
 from reitos.adapters import Unsaveable
-from reitos.state.common import native_writes
 from reitos.state.objects import findings
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.call_arguments import ARRAY_PACKAGES, Checksum
@@ -25,8 +24,6 @@ adapter.needs("xgboost.core", "QuantileDMatrix", "Booster.update")
 SOURCES = adapter.patch("xgboost.QuantileDMatrix.__init__", "Records the source data, as there is no export.")
 TRAINING = adapter.patch("xgboost.Booster.update, boost, reset",
                          "Notes which boosters are training, because their random state is not saved.")
-FILES = adapter.patch("xgboost.Booster.save_model",
-                      "Announces the file, so that it can return to a savepoint.")
 
 FIELDS = "label", "weight", "base_margin", "label_lower_bound", "label_upper_bound", "feature_weights"
 OPTIONS = "missing", "nthread", "max_bin", "enable_categorical", "feature_types"
@@ -151,8 +148,3 @@ def restore_quantiles(data: Any, options: dict[str, Any], fields: dict[str, Any]
     matrix = importlib.import_module("xgboost").QuantileDMatrix(data, **options)
     matrix.set_info(**fields)
     return matrix
-
-
-@adapter.on_import("xgboost")
-def announce_files(xgboost: Any) -> None:
-    native_writes.announce(FILES, xgboost.Booster, "save_model", native_writes.second_argument("fname"))

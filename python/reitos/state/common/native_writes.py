@@ -19,19 +19,16 @@ from reitos.state.common.event import Event
 class Manner(enum.Enum):
     TRUNCATES = enum.auto()  # as the call's first step, so a new empty file may take the old one's place
     UNKNOWN = enum.auto()  # it may write in place, rename another file to the path, or fail before either
-    CREATED = enum.auto()  # it has just created the file under a name of its choice, and keeps appending
 
 
 Watcher = Callable[[str, Manner], contextlib.AbstractContextManager[None]]
 
 watcher: Watcher | None = None  # set while a cell runs
-diverter: Callable[[str], str | None] | None = None  # in a rebuild's set-up: may return another path to write
 announced: Event[[object]] = Event()  # a path or a file object, before it is written
 
 
 def _watching(path: object, manner: Manner) -> contextlib.AbstractContextManager[None]:
-    if manner is not Manner.CREATED:
-        announced.emit(path)
+    announced.emit(path)
     watch = watcher
     if watch is None or not isinstance(path, (str, bytes, os.PathLike)):
         return contextlib.nullcontext()
@@ -46,22 +43,11 @@ def announce(patch: Patch, owner: Any, name: str, find_path: Callable[..., objec
     @functools.wraps(plain)
     def writing(*args: Any, **named: Any) -> Any:
         with contextlib.ExitStack() as stack:
-            path = None
             with patch.recording():
-                path = find_path(*args, **named)
-                stack.enter_context(_watching(path, manner))
-            if (divert := diverter) and isinstance(path, (str, bytes, os.PathLike)):
-                real = divert(os.fsdecode(path)) or path
-                args = tuple(real if value is path else value for value in args)
-                named = {key: real if value is path else value for key, value in named.items()}
+                stack.enter_context(_watching(find_path(*args, **named), manner))
             return plain(*args, **named)
 
     patch.replace(owner, name, writing)
-
-
-def announce_created(path: str) -> None:
-    with _watching(path, Manner.CREATED):
-        return
 
 
 def second_argument(keyword: str) -> Callable[..., object]:

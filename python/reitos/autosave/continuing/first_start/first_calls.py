@@ -1,14 +1,13 @@
 """Leads the file functions and the commands of a set-up through its FirstView, in all threads.
 
-REITOS's own calls see the real files. No view can divert a child program, so one is skipped if its command
-would change an output, as `rm -r out` does. The first set-up has run it already. Any other program really runs.
+REITOS's own calls see the real files. No view can divert native code or a child program. They really run, and
+repairs.py puts back what they destroy.
 """
 
 from __future__ import annotations
 
 import _io
 import functools
-import glob
 import inspect
 import os
 import posix
@@ -25,17 +24,14 @@ from reitos.autosave.files.imports.descriptors import Descriptors
 from reitos.autosave.files.imports.programs import Command, Programs
 from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import Function
-from reitos.patches import import_hooks, patching
-from reitos.state.common import native_writes
+from reitos.patches import import_hooks
 from reitos.state.common.user_code import Owner, owner_of_file
-from reitos.wording.messages import message
 
 # The wrappers in these modules make calls for the program.
-FOR_PROGRAM = (__name__, calls.__name__, file_calls.__name__, native_writes.__name__, "reitos.patches.",
-               "reitos.state.adapters.")
-LIBRARIES = "sqlite3", "h5py._hl.files", "cv2"  # those that announce no writes to native_writes.py
+FOR_PROGRAM = __name__, calls.__name__, file_calls.__name__, "reitos.patches.", "reitos.state.adapters."
+# The set-up must find these files empty, or it would fail to create its tables again.
+DATABASES = "sqlite3", "h5py._hl.files"
 READERS = posix.stat, posix.lstat, posix.access, posix.listdir, posix.scandir
-REMOVES = re.compile(r"\b(rm|rmdir|unlink)\b")
 
 
 def _is_engine(frame: FrameType | None) -> bool:
@@ -51,47 +47,24 @@ def _is_engine(frame: FrameType | None) -> bool:
     return False
 
 
-class OutputsCommand(Command):
-    """A command that counts as destructive only if it changes one of the run's outputs."""
-
-    def __init__(self, text: str, folder: str, view: FirstView) -> None:
-        self._view = view
-        super().__init__(text, folder, keeps_running=True)  # a Python script is not examined
-
-    def _may_exist(self, word: str, folder: str) -> bool:
-        path = os.path.expanduser(os.path.expandvars(word))
-        if "$" in path or "`" in path:
-            return bool(REMOVES.search(self.text))
-        matches = map(os.path.realpath, glob.glob(os.path.join(glob.escape(folder), path)))
-        if REMOVES.search(self.text):  # a file beside an output may be one that native code has written
-            return any(self._view.concerns(match) and self._view.is_old(match) for match in matches)
-        return any(map(self._view.protects, matches))
-
-
 class FirstPrograms(Programs):
-    def __init__(self, view: FirstView) -> None:
-        super().__init__(view)
-        self._first_view = view
+    """Runs every program, except for a `mkdir`, which would fail at a folder that is only hidden."""
 
-    def _may_run(self, text: str, folder: Any, keeps_running: bool, is_read: bool = False) -> bool:
-        view = self._first_view
-        folder = view.shown(os.path.abspath(os.fsdecode(folder or os.curdir)))
-        command = OutputsCommand(text, folder, view)
+    _view: FirstView
+
+    def _may_run(self, text: str, folder: Any, is_used: bool) -> bool:
+        command = Command(text, self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir))))
         only_makes_folders = bool(command.folders) and re.fullmatch(r"\s*mkdir [^;&|\n]*", text) is not None
-        view.has_skipped_program |= command.is_destructive
-        if command.is_destructive and keeps_running:
-            patching.notify(message("set-up-program-skipped", command=text))
-        may_run = not command.is_destructive and not only_makes_folders
         for path in map(os.path.realpath, command.folders):
-            if may_run:
-                view.reveal(path)
-            else:
+            if only_makes_folders:
                 self._make_folders(path)
-        return may_run
+            else:
+                self._view.reveal(path)
+        return not only_makes_folders
 
     def start(self, plain: Callable[..., None], is_awaited: bool, args: tuple[Any, ...],
               named: dict[str, Any]) -> None:
-        """Lets a `tee` that keeps running append, because the program's output would be lost without it."""
+        """Lets a `tee` that keeps running append, because a file that it has truncated could not return."""
         call = inspect.signature(plain).bind(*args, **named)
         command = call.arguments.get("args")
         if not is_awaited and isinstance(command, (list, tuple)) and list(command[:1]) == ["tee"]:
@@ -184,30 +157,19 @@ class FirstCalls(Calls):
         return wrapper
 
     def _add_library(self, name: str, module: Any) -> None:
-        if name.startswith(LIBRARIES):
+        if name.startswith(DATABASES):
             super()._add_library(name, module)
-
-    def _divert_native_write(self, name: str) -> str | None:
-        if not self.applies_to(sys._getframe(2)):
-            return None
-        with self.plainly():
-            path = self._locate(name)
-            real = path and self._view.to_create(path)
-        if real:
-            self._descriptors.native.add(real)
-        return None if real == path else real
 
     def _on_import(self, module: ModuleType) -> None:
         if self._is_on:
-            self._searched -= {name for name in self._searched if name.startswith(LIBRARIES)}
+            self._searched -= {name for name in self._searched if name.startswith(DATABASES)}
             self.turn_on()
 
     def start(self) -> None:
         self._is_on = True
         self.turn_on()
         calls.apply_everywhere(self)
-        native_writes.diverter = self._divert_native_write
-        for name in LIBRARIES:
+        for name in DATABASES:
             if name not in sys.modules:
                 import_hooks.when_imported(name, self._on_import)
 
@@ -217,7 +179,6 @@ class FirstCalls(Calls):
             return
         self._is_on = False
         calls.apply_everywhere(None)
-        native_writes.diverter = None
         for module in list(sys.modules.values()):
             if type(module) is ModuleType:
                 self.adopt(module)

@@ -4,8 +4,8 @@ The outputs stay where they are, and are only left out of the view. What the set
 goes to the overlay's upper folder. What does not exist yet is really created, and noted in a journal.
 
 A hidden folder appears, empty, once the set-up makes it. It is still the real folder, so it can be the working
-directory, and native code that reads a file there finds the one that the first set-up wrote. A file that native
-code or a child process has written since the set-up started is visible.
+directory, and native code that reads a file there finds the one that the first set-up wrote. A file that
+anybody has written since the set-up started is visible, but the set-up really changes only its own.
 
 All ranks and workers of a run share one scratch folder, and so see each other's files.
 """
@@ -16,17 +16,19 @@ import contextlib
 import errno
 import json
 import os
+import pathlib
 import sys
 from dataclasses import asdict, dataclass, replace
 
-from reitos.autosave.files import first_states
+from reitos.autosave.files import first_states, journal
 from reitos.autosave.files.first_states import CREATED
-from reitos.autosave.files.imports.view import View
+from reitos.autosave.files.imports.view import View, with_parents
 from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.views.overlay import Overlay
 from reitos.state.common.ignored_paths import is_followed
 
 JOURNAL = "created"
+OBSERVED = "-observed"  # ends the name of the observer's folder, beside the scratch folder
 FOLDERS_MAX = 10_000
 
 
@@ -56,15 +58,6 @@ class RunOutputs:
         return cls(**json.loads(text))
 
 
-def with_parents(path: str) -> list[str]:
-    """Returns the path and the folders above it, innermost first, without the root."""
-    found = []
-    while path:
-        found.append(path)
-        path = path.rpartition("/")[0]
-    return found
-
-
 def read_journal(folder: str) -> list[str]:
     """Returns the paths that the set-up has really created and that still exist, each folder first."""
     try:
@@ -73,6 +66,14 @@ def read_journal(folder: str) -> list[str]:
     except FileNotFoundError:
         return []
     return sorted(filter(os.path.lexists, paths))
+
+
+def forget_created(folder: str, paths: set[str]) -> None:
+    """Takes these paths out of the journal, because older files have returned to them."""
+    if paths:
+        names = [os.fsencode(path) + b"\0" for path in read_journal(folder) if path not in paths]
+        os.makedirs(folder, exist_ok=True)
+        pathlib.Path(folder, JOURNAL).write_bytes(b"".join(names))
 
 
 def _is_folder(real: str) -> bool:
@@ -86,10 +87,10 @@ class FirstView(View):
         super().__init__(folder)
         self.folder = folder
         self.is_unchanged = False
-        self.moves: dict[str, str] = {}  # from fresh names to the saved ones, once the set-up has ended
-        self.has_skipped_program = False
         self.is_far: dict[str, bool] = {}  # by a folder as the program spells it: no entry concerns the view
         self.is_lasting: dict[str, bool] = {}  # by an absolute path: it is a folder that the run has not made
+        self._was_missing: dict[str, bool] = {}  # by each path that the observer has recorded
+        self._observed_bytes = 0
         self._since_ns = outputs.since_ns
         self._origins = outputs.origins
         self._known = set(outputs.known)
@@ -98,13 +99,6 @@ class FirstView(View):
         self._around = {parent for folder in self._beside for parent in with_parents(folder)}
 
     # ---- what the set-up sees ----
-
-    def shown(self, path: str) -> str:
-        path = super().shown(path)
-        for fresh in with_parents(path) if self.moves else ():
-            if fresh in self.moves:
-                return self.moves[fresh] + path.removeprefix(fresh)
-        return path
 
     def concerns(self, path: str) -> bool:
         """Returns whether the path is an output, holds one, or lies beside or in one. The rest is real."""
@@ -174,16 +168,17 @@ class FirstView(View):
             return os.path.isdir(os.path.dirname(path))
         if path in self.created:
             return True
-        return path not in self._known and not _is_folder(path) and self._is_fresh(path)
-
-    def is_old(self, path: str) -> bool:
-        """Returns whether the real path exists, and is not the set-up's own."""
-        return os.path.lexists(path) and not self._is_real(path)
+        if path in self._known or _is_folder(path) or not self._is_fresh(path):
+            return False
+        records, self._observed_bytes = journal.peek(self.folder + OBSERVED, self._observed_bytes)
+        for observed in records:
+            self._was_missing.setdefault(observed.change.path, observed.was is None)
+        return self._was_missing.get(path, False)
 
     def protects(self, path: str) -> bool:
         """Returns whether changing or removing the real path could destroy an output."""
         is_output = path in self._known or path in self._around or self.is_output(path)
-        return is_output and self.is_old(path)
+        return is_output and os.path.lexists(path) and not self._is_real(path)
 
     # ---- changes ----
 
@@ -202,8 +197,8 @@ class FirstView(View):
         is_new = not os.path.lexists(path)
         real = super().to_create(path)
         if real == path and is_new and not first_states.is_downloading(sys._getframe()):
-            with open(os.path.join(self.folder, JOURNAL), "ab", buffering=0) as journal:
-                journal.write(os.fsencode(path) + b"\0")
+            with open(os.path.join(self.folder, JOURNAL), "ab", buffering=0) as file:
+                file.write(os.fsencode(path) + b"\0")
         return real
 
     def to_change(self, path: str) -> str:
@@ -213,8 +208,7 @@ class FirstView(View):
     def to_open(self, path: str, flags: int) -> str:
         is_missing = not os.path.lexists(self.to_read(path))
         if is_missing and not flags & os.O_CREAT:
-            is_programs = self.has_skipped_program and path not in self._known
-            return path if is_programs and flags & os.O_ACCMODE == os.O_RDONLY else self.to_read(path)
+            return self.to_read(path)
         if not is_missing and flags & os.O_CREAT and flags & os.O_EXCL:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
         return super().to_open(path, flags)

@@ -13,8 +13,9 @@ import re
 import shutil
 from collections.abc import Iterable, Mapping
 
-from reitos.autosave.continuing.first_start.first_view import FirstView, RunOutputs, with_parents
+from reitos.autosave.continuing.first_start.first_view import FirstView, RunOutputs
 from reitos.autosave.files import kept_copies
+from reitos.autosave.files.imports.view import with_parents
 
 NUMBER = re.compile(r"[0-9a-f]*\d[0-9a-f]*|\b(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)")
 EVENTS_MARK = ".tfevents."

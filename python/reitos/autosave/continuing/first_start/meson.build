@@ -1,6 +1,5 @@
 module_files = files(
   '__init__.py',
-  'backups.py',
   'diversion.py',
   'first_calls.py',
   'first_view.py',

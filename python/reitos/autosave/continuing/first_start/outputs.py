@@ -4,9 +4,9 @@ The normal path: enter() puts the process in a FirstView, arrive() ends that at 
 which fresh names give way to saved ones. When the undo has returned the files to the savepoint, what the set-up
 has left open is connected to them, and its copies are removed. All ranks must call enter() and leave().
 
-No output is moved or changed before the undo. After a failure, abandon() removes what the set-up has created
-beside the outputs. After a kill, the next recover() sets that aside. Writes that pass the view by are repaired
-at the same three moments (backups.py). recover(), enter() and leave() raise NotResumable.
+Native code and child programs pass the view by, so the observer keeps what they destroy, and repairs.py puts
+it back: at the loop, after a failure in abandon(), or after a kill in the next recover(). The last two then
+take away what the set-up has created beside the outputs. All methods but abandon() raise NotResumable.
 """
 
 from __future__ import annotations
@@ -16,17 +16,19 @@ import glob
 import json
 import os
 import shutil
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable
-from reitos.autosave.continuing.first_start import backups, fresh_names
+from reitos.autosave.continuing.first_start import fresh_names
 from reitos.autosave.continuing.first_start.diversion import Diversion
-from reitos.autosave.continuing.first_start.first_view import RunOutputs, read_journal, with_parents
+from reitos.autosave.continuing.first_start.first_view import OBSERVED, RunOutputs, forget_created, read_journal
 from reitos.autosave.continuing.first_start.fresh_names import EVENTS_MARK
-from reitos.autosave.files import events, file_clock, first_states, import_writers, removed_paths
+from reitos.autosave.files import events, file_clock, first_states, import_writers, removed_paths, repairs
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.outputs import is_result
-from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State
+from reitos.autosave.files.first_states import CREATED, ORIGINS, State
+from reitos.autosave.files.imports.view import with_parents
 from reitos.autosave.files.nodes import FILE
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
@@ -37,12 +39,10 @@ from reitos.autosave.walk import open_logs
 from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopened
 from reitos.state.process.moved_folder import after_arrival
-from reitos.wording.messages import message, reason_of
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.files.written_files import WrittenFiles
-
-BACKUPS = "-backups"  # ends the name of their folder
 
 
 def _is_kept_from_set_up(path: str, ignored: set[str]) -> bool:
@@ -54,9 +54,12 @@ def _list(paths: list[str]) -> str:
     return str(abridged(list(map(shown, paths))))
 
 
-def _take_backups(own: str, outputs: RunOutputs) -> None:
-    created = [path for path, origin in outputs.origins.items() if origin == CREATED]
-    backups.take(own + BACKUPS, set(outputs.known), created)
+@contextlib.contextmanager
+def _using_files() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise NotResumable(message("set-up-files-failed", why=error)) from error
 
 
 class FirstStart:
@@ -68,7 +71,9 @@ class FirstStart:
         self._written = written
         self.log = self._files.find_log(written.log)
         self._folder = ""  # the scratch folder of all ranks
-        self._backups = ""  # their folder, in the first rank of each host
+        self._is_repairer = False  # true for the first rank of each host
+        self._recording: repairs.Recording | None = None
+        self._displaced: dict[str, str] = {}  # see Repair.displaced
         self._outputs = RunOutputs({}, [], [])
         self._diversion: Diversion | None = None
         self._removed = removed_paths.read_saved(written.removed)
@@ -79,19 +84,15 @@ class FirstStart:
 
     def recover(self) -> None:
         """Clears up for killed set-ups. All ranks call it, before they check the outputs."""
-        try:
+        with _using_files():
             last_run_ns = max((evidence.read_log(self.log, None) or Changes()).runs, default=0)
             folders = glob.glob(os.path.join(glob.escape(self.make_parent()), "*"))
-            # The backups come last, because a file that the set-up has replaced is among those it has created.
-            for stale in sorted(folders, key=lambda folder: folder.endswith(BACKUPS)):
-                started_ns = int(os.path.basename(stale).partition("-")[0])
-                if started_ns > last_run_ns:  # else the run has gone on since, with those files
+            for stale in {folder.removesuffix(OBSERVED) for folder in folders}:
+                if int(os.path.basename(stale).partition("-")[0]) > last_run_ns:  # else the run has gone on
+                    self.repair(stale, was_killed=True)
                     fresh_names.set_aside(self._created_results(stale))
-                    if stale.endswith(BACKUPS):
-                        self.notices += backups.settle(stale)
-                shutil.rmtree(stale, ignore_errors=True)
-        except OSError as error:
-            raise NotResumable(message("set-up-files-failed", why=error)) from error
+            for stale in folders:
+                shutil.rmtree(stale, ignore_errors=True)  # the undo log takes with it what remains
         self._gather("first start recovered", [])
 
     def survey(self) -> tuple[RunOutputs, dict[str, bytes]]:
@@ -102,16 +103,54 @@ class FirstStart:
         contents = {path: state for path, state in states.items() if isinstance(state, bytes)}
         return outputs, {path: contents[path] for path in contents.keys() & outputs.known}
 
-    def back_up(self, others: set[str]) -> tuple[str, RunOutputs]:
+    def prepare(self, others: set[str]) -> tuple[str, RunOutputs]:
         """Prepares for a set-up in another process. Returns a scratch folder's name, and the outputs.
 
-        `others` are further files that count as outputs.
+        `others` are further files that count as outputs. Call repair() afterwards. Raises OSError.
         """
         own = self._begin()
         outputs = self.survey()[0]
         outputs.known += sorted(others)
-        _take_backups(own, outputs)
+        repairs.create(own + OBSERVED, self.make_parent(), outputs.since_ns)
         return own, outputs
+
+    def repair(self, folder: str, products: set[str] | None = None, was_killed: bool = False) -> set[str]:
+        """Puts back what the set-up with this scratch folder has destroyed. Raises OSError.
+
+        An accepted set-up passes the `products` that it has replaced, which stay. So does each file that it
+        has overwritten and that the run has written only once, because that was the first set-up's work too.
+        Their earlier contents are kept, and their paths are returned.
+        """
+        repair = repairs.Repair(folder + OBSERVED)
+        logged = (evidence.read_log(self.log, None) or Changes()).names
+        staying: set[str] = set()
+        if products is not None:
+            repair.release(products)
+            revised = self._written.signatures if self._written.revised is None else self._written.revised
+            results = {os.path.realpath(after_arrival(path)) for path in revised}
+            staying = repair.list_overwritten().difference(logged, results)
+        created = set(read_journal(folder))
+        spared = [self._files.data, *self._files.ignored, *self._files.console_logs]
+        self.notices += repair.run(spared, () if was_killed else created, staying)
+        self._displaced |= repair.displaced
+        forget_created(folder, repair.list_older())
+        # The undo would take these new files for another writer's, or the loop would use them a second time.
+        new = repair.before.keys() - repair.list_older() - created
+        fresh_names.set_aside([path for path in new
+                               if os.path.isfile(path) and (path in logged or self._was_removed(path))])
+        if self._has_arrived or self._gather is evidence.alone:  # otherwise a rank may still be in its set-up
+            shutil.rmtree(folder + OBSERVED, ignore_errors=True)  # the undo log takes with it what remains
+        return staying
+
+    def take_back(self, folder: str, lasting: set[str]) -> None:
+        """Repairs, and removes what a set-up has created, except for `lasting`. Raises OSError.
+
+        What others have put into its folders is set aside.
+        """
+        self.repair(folder)
+        created = set(read_journal(folder)) - lasting
+        fresh_names.remove([*created, *self._displaced], {})
+        fresh_names.set_aside(list(filter(os.path.lexists, created)))
 
     def _begin(self) -> str:
         """Ends the earlier attempts, and returns a new name for a scratch folder."""
@@ -120,21 +159,20 @@ class FirstStart:
 
     def enter(self) -> None:
         """Hides the run's outputs from the program. Call it just before the program's first line."""
-        try:
+        with _using_files():
             own = self._begin()
             changes = evidence.read_log(self.log, None) or Changes()
             states = self._read_states(changes)
             self._agree(own, self._list_own(states, changes))
-            if self._folder == own + "-view":
-                self._backups = own + BACKUPS
-                _take_backups(own, self._outputs)
+            self._is_repairer = self._folder == own + "-view"
+            if self._is_repairer:
+                repairs.create(self._folder + OBSERVED, self.make_parent(), self._outputs.since_ns)
             diversion = Diversion(self._folder, own, self._outputs)
             self._show_first_contents(diversion, states, changes)
             self._gather("first start shown", [])
             self._diversion = diversion
+            self._recording = repairs.Recording(self._folder + OBSERVED, includes_python=True)
             diversion.start(self._outputs)
-        except OSError as error:
-            raise NotResumable(message("set-up-files-failed", why=error)) from error
         self._files.binding.subscribe(self._on_binding)
 
     def _read_states(self, changes: Changes) -> dict[str, State]:
@@ -152,7 +190,7 @@ class FirstStart:
         ignored = self._files.ignored
         paths = {*states, *changes.names, *map(after_arrival, self._written.signatures)}
         known = sorted(path for path in paths if _is_kept_from_set_up(path, ignored))
-        origins = {path: str(states[path]) for path in known if states.get(path) in (CREATED, DOWNLOADED)}
+        origins = {path: str(states[path]) for path in known if states.get(path) in ORIGINS}
         since_ns = file_clock.barrier()
         for path in known:  # a file server's clock may be ahead
             with contextlib.suppress(OSError):  # it is gone
@@ -219,24 +257,30 @@ class FirstStart:
                 open_logs.end_set_up()
             finally:
                 self._diversion.stop()
+            with _using_files():
+                self._end_recording()
+            posts = self._gather("first start repaired", [json.dumps(self._displaced)])
+            self._displaced = {name: path for post in posts for name, path in json.loads(post).items()}
+
+    def _end_recording(self) -> None:
+        recording, self._recording = self._recording, None
+        if recording is not None:
+            recording.stop()
+            if self._is_repairer:
+                self.repair(self._folder)
 
     def abandon(self) -> None:
-        """Removes what a failed set-up has created. Call it just before the process replaces itself."""
-        if self._diversion is not None:  # its view stays, since the set-up's threads and workers still run
-            fresh_names.remove(self._created_results(self._folder), {})
-            with contextlib.suppress(OSError):  # another rank is doing so, or else the next enter() reports it
-                fresh_names.set_aside(self._created_results(self._folder))
-            try:
-                self.settle_backups()
-            except NotResumable as error:  # the copies stay for the next recover()
-                self.notices.append(reason_of(error))
-
-    def settle_backups(self) -> None:
-        """Repairs the outputs that the set-up has overwritten. Later calls do nothing."""
-        try:
-            self.notices += backups.settle(self._backups) if self._backups else []
-        except OSError as error:
-            raise NotResumable(message("set-up-files-failed", why=error)) from error
+        """Takes back what a failed set-up has done. Call it just before the process replaces itself."""
+        if self._diversion is None:
+            return
+        try:  # the view stays, since the set-up's threads and workers still run
+            self._end_recording()
+        except OSError as error:  # the journal stays for the next recover()
+            self.notices.append(message("set-up-files-failed", why=error))
+            return
+        fresh_names.remove([*self._created_results(self._folder), *self._displaced], {})
+        with contextlib.suppress(OSError):  # another rank is doing so, or else the next enter() reports it
+            fresh_names.set_aside(self._created_results(self._folder))
 
     def leave(self, replaced: dict[str, str], new_paths: set[str]) -> None:
         """Prepares for the undo, once the objects are loaded.
@@ -248,14 +292,13 @@ class FirstStart:
         self.arrive()
         view = self._diversion.view
         self._diversion.release_workers()
-        self.settle_backups()
         names = [os.path.basename(path) for path in read_journal(self._folder)]
         pairs = [pair for pair in fresh_names.substitutions(replaced) if any(pair[0] in name for name in names)]
         posts = self._gather("first start left", [json.dumps(pair) for pair in pairs])
         all_pairs = fresh_names.substitutions(dict(map(json.loads, posts)))
         created = [path for path in read_journal(self._folder) if not self._was_removed(path)]
         created = [path for path in created if new_paths.isdisjoint(with_parents(path))]
-        view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(created)
+        view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(created) | self._displaced
         if broken := open_logs.settle_writers(view, self._diversion.descriptors.native):
             raise NotResumable(message("set-up-writer-not-continued", files=_list(broken)))
 

@@ -27,7 +27,7 @@ from reitos.autosave.continuing.forking.moves import Moves, may_be_path
 from reitos.autosave.continuing.forking.saved_files import SavedFiles
 from reitos.autosave.continuing.setup.job import Outcome
 from reitos.autosave.files import without_log
-from reitos.autosave.files.first_states import CREATED, DOWNLOADED, State, origin_of
+from reitos.autosave.files.first_states import CREATED, DOWNLOADED, PREPARED, State, origin_of
 from reitos.autosave.files.inputs import arguments
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.stored import Written
@@ -120,6 +120,8 @@ class Fork:
         path = os.path.realpath(path)
         is_known = path in self._saved.first or path in self._saved.list_earlier() | self._saved.list_later()
         origin = origin_of(path, self._saved.first)
+        if origin == PREPARED:  # a data set, unless the original has gone on writing it
+            is_known = path in self._saved.list_later()
         if origin == CREATED or (is_known and origin != DOWNLOADED):
             self._held_natively.add(path)
             raise PermissionError(path)

@@ -4,6 +4,7 @@
 | Has another path with the fork's settings                | Gets a copy as it was at the savepoint       |
 | The same, and has only what the set-up wrote             | Gets what its own set-up writes              |
 | Keeps its path, and both set-ups write exactly its bytes | Shares it, as it does a download             |
+| Keeps its path, and a child made it before the savepoint | Shares it, since it may be a data set        |
 | Keeps its path otherwise                                 | Is refused                                   |
 
 Nothing that exists is ever replaced. If creating the files fails, those that were created are removed.
@@ -21,7 +22,7 @@ from reitos.autosave.continuing.forking.moves import Moves
 from reitos.autosave.continuing.forking.saved_files import SavedFiles
 from reitos.autosave.continuing.setup.job import Outcome
 from reitos.autosave.files.checks.outputs import is_below, is_result
-from reitos.autosave.files.first_states import CREATED, DOWNLOADED, origin_of
+from reitos.autosave.files.first_states import CREATED, DOWNLOADED, PREPARED, origin_of
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
 from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node
 from reitos.autosave.files.rewind import shown
@@ -115,17 +116,21 @@ class Layout:
             return False
         return is_output(path)
 
+    def _is_made(self, path: str) -> bool:
+        """Returns whether the original or one of its children has created the path, or a folder above it."""
+        return origin_of(path, self._saved.first) in (CREATED, PREPARED)
+
     def _list_outputs(self) -> set[str]:
         return set(filter(self._is_output, self._saved.list_earlier() | self._saved.list_later()))
 
     def _find_folders(self) -> list[str]:
         outputs = self._list_outputs()
-        created = [path for path, state in self._saved.first.items() if state == CREATED]
+        created = [path for path, state in self._saved.first.items() if state in (CREATED, PREPARED)]
         candidates = {*created, *self._moves.places, *map(os.path.dirname, outputs)}
         return _select_outermost([path for path in candidates if self._is_output_folder(path, outputs)])
 
     def _make_guard(self, outputs: set[str]) -> ForkGuard:
-        created = [folder for folder in self._folders if origin_of(folder, self._saved.first) == CREATED]
+        created = [folder for folder in self._folders if self._is_made(folder)]
         guard = ForkGuard(self._point.name, [], created, self._own, self._point.own_name, self._point.logs)
         paths = outputs.union(filter(_is_scratch, self._saved.list_earlier()))
         guard.files = sorted(path for path in paths if not os.path.isdir(path) and not guard.is_originals(path))
@@ -135,19 +140,14 @@ class Layout:
         """Returns whether the fork has another folder in its place, which gets the unrecorded files too."""
         if is_below(os.getcwd(), path) or not os.path.isdir(path) or self._moves.find(path) == path:
             return False
-        return origin_of(path, self._saved.first) == CREATED or any(is_below(each, path) for each in outputs)
+        return self._is_made(path) or any(is_below(each, path) for each in outputs)
 
     def _is_unrecorded_output(self, path: str) -> bool:
-        """Returns whether native code or a child of the original may have written the path."""
+        """Returns whether the original has made the path, although the savepoint lists only its last files."""
         if any(is_below(path, own) and not is_below(folder, own)
                for folder, own in zip(self._folders, self._own, strict=True)):
             return False
-        if not self._is_output(path):
-            return False
-        if origin_of(path, self._saved.first) == CREATED or path in self._folders:
-            return True
-        node = self._saved.describe(path)
-        return node is not None and node.mtime_ns >= self._point.started_ns
+        return self._is_output(path) and (self._is_made(path) or path in self._folders)
 
     def _list_set_up_paths(self, path: str) -> list[str]:
         """Returns the paths under which the control may have written this file of the original."""
@@ -194,6 +194,7 @@ class Layout:
         product = self._find_product(path, source, saved.size) if saved else None
         if target == path:
             is_shared = product == path and self._edited.written.get(path) == self._control.written[path]
+            is_shared |= origin_of(path, self._saved.first) == PREPARED
             if not os.path.isdir(path) and (not is_shared or path in self._saved.list_later()):
                 self._clashes.add(path)
             return

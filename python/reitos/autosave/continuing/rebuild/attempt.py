@@ -370,7 +370,6 @@ class Attempt:
 
     def _apply_changes(self, position: Position) -> Position:
         assert self._changes is not None
-        self._outputs.settle_backups()  # which would later undo the files that the changes replace
         plan = ChangePlan(self._autosave.version, self._autosave.where)
         position, notes = self._changes.apply(position, plan)
         self._notes += notes

@@ -70,13 +70,6 @@ def new_environment(control: Outcome, edited: Outcome) -> Iterator[Change]:
                          is_in_effect=functools.partial(os.environ.items().__contains__, (name, value)))
 
 
-def not_repeated(control: Outcome, edited: Outcome) -> Iterator[Change]:
-    """Yields lines for the files and commands that a real run has left out, to protect the run's outputs."""
-    yield from of_files(list_outdated(control, edited), message("set-up-keeps-files"))
-    if edited.skipped - control.skipped:
-        yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-skips-programs"))
-
-
 def unread_inputs(names: list[str]) -> Iterator[Change]:
     """Yields a line for the changed files and variables that only the loop has read."""
     if names:

@@ -4,8 +4,9 @@ Its new files, its programs and its requests are then real. It also replaces the
 still have exactly what the saved set-up writes. A log or checkpoint has the loop's work, and so is no product.
 If the sandbox has given no trustworthy control, that runs here first, and what it creates is removed again.
 
-Each side runs in a rebuild's view of the files, and between a rebuild's backups. After a failure, the new files
-are removed and the products return. After a kill, FirstStart.recover() does that in the next attempt.
+Each side runs in a rebuild's view of the files, and is repaired like a rebuild's set-up. Of what native code
+and programs overwrite, only the edited side's prepared data stays: see FirstStart.repair(). After a failure,
+the new files are removed and the products return. After a kill, FirstStart.recover() does that next time.
 """
 
 from __future__ import annotations
@@ -13,21 +14,16 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from reitos.autosave.continuing.first_start import backups, fresh_names
-from reitos.autosave.continuing.first_start.first_view import read_journal, with_parents
-from reitos.autosave.continuing.first_start.outputs import BACKUPS, FirstStart
+from reitos.autosave.continuing.first_start import fresh_names
+from reitos.autosave.continuing.first_start.first_view import read_journal
+from reitos.autosave.continuing.first_start.outputs import FirstStart
 from reitos.autosave.continuing.setup import effects, job, pair
 from reitos.autosave.continuing.setup.job import Job, Outcome, RealSide
 from reitos.autosave.files.checks import rewritten
-
-
-def _remove(paths: Collection[str]) -> None:
-    """Removes what a side has created. What others have put into its folders is set aside."""
-    fresh_names.remove(paths, {})
-    fresh_names.set_aside(list(filter(os.path.lexists, paths)))
+from reitos.autosave.files.imports.view import with_parents
 
 
 class RealRun:
@@ -60,10 +56,9 @@ class RealRun:
         products: set[str] = set()
         if control and name == job.EDITED:
             products = effects.find_products(control, self._work.outputs)
-        folder, outputs = self._first.back_up(products)
+        folder, outputs = self._first.prepare(products)
         lasting: set[str] = set()
         try:
-            products &= backups.list_copied(folder + BACKUPS)
             sees_outputs = control.sees_outputs if control else self._work.sees_outputs
             outputs = replace(outputs, origins={} if sees_outputs else self._work.outputs.origins)
             work = replace(self._work, known=control, outputs=outputs, sees_outputs=sees_outputs,
@@ -73,20 +68,20 @@ class RealRun:
             if control and name == job.EDITED:
                 lasting = self._keep(folder, products, control, outcome)
         finally:
-            _remove(set(read_journal(folder)) - lasting - products)
-            for notice in backups.settle(folder + BACKUPS):
-                self._show(notice)
+            self._first.take_back(folder, lasting | products)
+            while self._first.notices:
+                self._show(self._first.notices.pop(0))
             shutil.rmtree(folder, ignore_errors=True)  # the undo log takes with it what remains
 
     def _keep(self, folder: str, products: set[str], control: Outcome, edited: Outcome) -> set[str]:
         """Keeps the new products, and returns the created paths that are to stay."""
-        backups.release(folder + BACKUPS, products)
+        prepared = self._first.repair(folder, products.intersection(edited.written))
         # A cache may have fewer parts than before, and its reader would mix the old with the new.
         changed = {os.path.dirname(path) for path in products & effects.list_changed(control, edited)}
         changed &= edited.folders
         fresh_names.set_aside([path for path in products - edited.written.keys()
                                if os.path.dirname(path) in changed and os.path.lexists(path)])
-        rewritten.note(self._first.log, products)
+        rewritten.note(self._first.log, products | prepared)
         # A new path that the control has made too has a time stamp. The run goes on under its saved name.
         created = set(read_journal(folder)) - products
         repeated = created & {*control.folders, *control.written}

@@ -18,11 +18,10 @@ from reitos.autosave.continuing.first_start.first_view import FirstView
 from reitos.autosave.continuing.setup.job import Job
 from reitos.autosave.files.views.file_calls import FileCalls
 from reitos.autosave.files.views.overlay import Overlay, checksum_of
-from reitos.autosave.sandbox import offline
 from reitos.patches.patching import Patch
 
 PROGRAMS = Patch("subprocess.Popen, os.system",
-                 "Only while a set-up runs again: skips the commands that would destroy the run's outputs.")
+                 "Only while a set-up runs again: shows it the folders that its commands make.")
 
 
 class RealView(FirstView):
@@ -43,9 +42,6 @@ class RealView(FirstView):
         if located in self._inputs:  # the control needs its saved contents, even in a cache
             return located
         return super().locate(path, follows_link)
-
-    def is_old(self, path: str) -> bool:
-        return path not in self._products and super().is_old(path)
 
     def to_create(self, path: str) -> str:
         if path in self._products:
@@ -68,18 +64,10 @@ class RealView(FirstView):
         return real | super().checksums(is_wanted)
 
 
-class _Programs(FirstPrograms):
-    def _may_run(self, text: str, folder: Any, keeps_running: bool, is_read: bool = False) -> bool:
-        may_run = super()._may_run(text, folder, keeps_running, is_read)
-        if not may_run and not text.startswith("mkdir "):  # the view has made those folders
-            offline.skipped.add(text)
-        return may_run
-
-
 def guard_programs(files: FileCalls) -> None:
-    """Lets this process start any program, unless its command would change one of the run's outputs."""
+    """Lets this process start its programs as a rebuild's set-up does."""
     assert isinstance(files.overlay, RealView)
-    programs = _Programs(files.overlay)
+    programs = FirstPrograms(files.overlay)
     plain = subprocess.Popen.__init__
 
     @functools.wraps(plain)

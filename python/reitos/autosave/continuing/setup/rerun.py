@@ -25,7 +25,6 @@ from reitos.autosave.continuing.corrections import running_loops
 from reitos.autosave.continuing.corrections.corrections import Corrections
 from reitos.autosave.continuing.corrections.running_loops import TOP_LEVEL, SavedFrame
 from reitos.autosave.continuing.corrections.verdicts import SetUpResult
-from reitos.autosave.continuing.first_start.first_view import with_parents
 from reitos.autosave.continuing.first_start.outputs import FirstStart
 from reitos.autosave.continuing.merge.loop_code import parse
 from reitos.autosave.continuing.settings import transplant
@@ -41,6 +40,7 @@ from reitos.autosave.continuing.setup.job import Job, Outcome, Side
 from reitos.autosave.continuing.setup.loop_stop import find_route
 from reitos.autosave.continuing.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
 from reitos.autosave.continuing.setup.real_run import RealRun
+from reitos.autosave.files.imports.view import with_parents
 from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.written_files import WrittenFiles
@@ -269,7 +269,7 @@ class SetUp:
                     raise NotResumable(message("real-set-up-failed", why=failure.why)) from failure
             else:
                 changes = settled or self._list_changes(before, after) + self._list_doubts(before, after)
-                changes += effects.not_repeated(before, after)
+                changes += effects.of_files(effects.list_outdated(before, after), message("set-up-keeps-files"))
             self._replace_preview(changes)
             yield
 

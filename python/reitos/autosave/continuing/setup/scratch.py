@@ -21,6 +21,7 @@ import os
 import shutil
 from typing import NoReturn
 
+from reitos.autosave.continuing.first_start.first_view import OBSERVED
 from reitos.autosave.continuing.setup import job, real_view
 from reitos.autosave.continuing.setup.job import Job, Outcome
 from reitos.autosave.continuing.setup.limits import Limits
@@ -28,6 +29,7 @@ from reitos.autosave.continuing.setup.lone_rank import LoneRank
 from reitos.autosave.continuing.setup.noise import Noise
 from reitos.autosave.continuing.setup.program import SetUpFailed
 from reitos.autosave.continuing.setup.side_run import SideRun, Surroundings
+from reitos.autosave.files import journal
 from reitos.autosave.files.views import tensorflow_files
 from reitos.autosave.files.views.file_calls import FileCalls
 from reitos.autosave.files.views.overlay import Overlay
@@ -109,6 +111,8 @@ class Sides:
         pid = os.fork()
         if not pid:
             yield_to_parent()
+            if real := self._around.work.real:
+                os.environ[journal.VARIABLE] = real.folder + OBSERVED
             self._side.run()
         os.waitpid(pid, 0)
         session.kill(os.getsid(0))

@@ -1,14 +1,16 @@
 """Stops a fork before it changes a file of its original.
 
-The plan has refused the writes that could be foreseen. This catches the others, as far as an audit event or an
-adapter announces them. It also protects any existing result outside the fork's own places, because the original
-may have written that file since the fork has started. The results that the fork creates there are claimed, so
+The plan has refused the writes that could be foreseen, and this catches the others. Python's calls are checked
+before they happen. Those of native code and children fail by the marks of the journal, and the fork stops once
+it has read their records. Any existing result outside the fork's own places is protected too, because the
+original may have written it since the fork has started. The results that the fork creates there are claimed, so
 that the original keeps them (fork_claims.py).
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -17,7 +19,10 @@ from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_below, is_result
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.fork_claims import ForkClaims
+from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.written_files import WrittenFiles
+from reitos.state.common.ignored_paths import is_tools_own
 from reitos.wording.messages import message
 
 
@@ -51,6 +56,40 @@ class ForkGuard:
         """Returns whether the path is known to belong to the original."""
         return path in self.files or _depth(path, self.folders) > _depth(path, self.own)
 
+    def protect(self, files: WrittenFiles) -> None:
+        """Applies the guard to all that the running script does from now on. Raises OSError."""
+        def on_observed(observed: Observed) -> None:
+            try:
+                self._check_observed(observed, files.has_created)
+            except ForkStopped as stop:
+                files.stop = files.stop or stop
+
+        files.set_guard(self.check)
+        files.observed.subscribe(on_observed)
+        with files.unobserved():
+            if files.observer.journal:
+                files.observer.journal.mark([*self.files, *self.folders], set(self.own) - set(self.files))
+
+    def _check_observed(self, observed: Observed, has_created: Callable[[str], bool]) -> None:
+        """Like check(), for a call that is over. It puts back a replaced result. Raises OSError too."""
+        kind, path, _, _ = observed.change
+        if observed.is_refused:
+            raise ForkStopped(message("fork-stopped", path=shown(path), run=self.original))
+        if kind == events.PROGRAM or _depth(path, self.own) or is_tools_own(path):
+            return
+        if not os.path.isfile(path) or not is_result(path):
+            return
+        if observed.was is None:
+            self._claim(path)
+            return
+        replaces = observed.truncates or kind == events.REMOVE  # the path has a file again
+        if replaces and observed.kept and not self._is_own(path, has_created):
+            shutil.move(observed.kept, path)
+            raise ForkStopped(message("fork-stopped-at-existing", path=shown(path), run=self.original))
+
+    def _is_own(self, path: str, has_created: Callable[[str], bool]) -> bool:
+        return has_created(path) and not (self.logs and ForkClaims(self.logs).may_be_originals(path))
+
     def check(self, change: Change, has_created: Callable[[str], bool]) -> None:
         """Raises ForkStopped if the fork may not make this change. has_created() knows the fork's own files."""
         path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
@@ -61,25 +100,23 @@ class ForkGuard:
         written = path if change.kind in (events.WRITE, events.CONNECT) else target
         if not written or _depth(written, self.own) or not is_result(written):
             return
-        claims = ForkClaims(self.logs) if self.logs else None
-        if claims and is_below(written, claims.folder):  # a worker's own claim raises an audit event
-            return
+        if self.logs and is_below(written, ForkClaims(self.logs).folder):
+            return  # a worker's own claim raises an audit event
         if not os.path.lexists(written):
-            self._claim(claims, written)
+            self._claim(written)
             return
         if not os.path.isfile(written):
             return
-        is_own = has_created(written) and not (claims and claims.may_be_originals(written))
         replaces = change.kind != events.CONNECT and not change.keeps
-        if replaces and not is_own:
+        if replaces and not self._is_own(written, has_created):
             raise ForkStopped(message("fork-stopped-at-existing", path=shown(written), run=self.original))
 
-    def _claim(self, claims: ForkClaims | None, path: str) -> None:
+    def _claim(self, path: str) -> None:
         """Tells the original that the fork is about to create this file. Raises ForkStopped."""
-        if claims is None:
+        if not self.logs:
             return
         try:
-            claims.add(path, self.name)
+            ForkClaims(self.logs).add(path, self.name)
         except OSError as error:
             raise ForkStopped(message("fork-claim-failed", path=shown(path), why=error)) from None
 

@@ -2,8 +2,8 @@
 
 An output is intact if it still has its saved content, perhaps with appended rows. Otherwise the undo log must
 explain the difference: the run has overwritten, moved or deleted the file, and it is still as the run left it.
-Native code and child processes leave no record, so a change also counts as the run's own if its time falls in a
-period in which the run executed. Plain Python would have met such a change too, and the undo names it.
+A change also needs no consent if its time falls in a period in which the run executed, because plain Python
+would have met it too. Once the files have returned, find_unreturned() names what still differs.
 
 Without a log, the run may have executed at any time since the savepoint, unless it exited there or the present
 job had started. A file that cannot be read counts as replaced. Nothing here changes a file.
@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from reitos.autosave.files.checks import evidence, outputs
+from reitos.autosave.files.checks import evidence, outputs, rewritten
 from reitos.autosave.files.checks.evidence import Gather
 from reitos.autosave.files.checks.outputs import Output, is_below
 from reitos.autosave.files.nodes import FILE, Node, node_at
@@ -119,7 +119,7 @@ class OwnChanges:
 
 
 def _is_updated_natively(path: str) -> bool:
-    """Returns whether it is an HDF5 file. h5py's adapter announces its creation, but not its updates."""
+    """Returns whether it is an HDF5 file. It changes in place, long after it was opened."""
     try:
         return fingerprints.read(path, 0, len(HDF5_SIGNATURE)) == HDF5_SIGNATURE
     except OSError:
@@ -261,3 +261,20 @@ def find(written: Written, files: WrittenFiles, reopening: Reopening, trusts_tim
     erased = found.intersection(gather("erased outputs", [path for path in suspects if not _present(path)]))
     old = set(gather("old checkpoints", _select_old_checkpoints(erased & saved.keys(), saved)))
     return ReplacedOutputs(sorted(found - erased), sorted(erased - old), sorted(old))
+
+
+def find_unreturned(written: Written, files: WrittenFiles, reopening: Reopening) -> set[str]:
+    """Returns the outputs that lack their saved content after the undo, although its log does not name them.
+
+    Another program has changed those, or one that could not be observed. The undo reports its own failures.
+    """
+    log = files.find_log(written.log)
+    saved = _read_outputs(rewritten.leave_out(log, written))
+    for file in reopening.files:  # the savepoint has flushed these after it listed the outputs
+        saved.pop(file.content[0], None)
+    differing = {path for path, output in saved.items() if not _is_intact(path, output, is_log=False)}
+    changes = evidence.read_log(log, None) if differing else None
+    if changes is None:
+        return set()
+    differing.difference_update(changes.names, changes.places[IGNORED])
+    return {path for path in differing if _is_expected(path, written, files, reopening)}

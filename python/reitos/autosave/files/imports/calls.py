@@ -29,8 +29,8 @@ SESSION = "reitos.autosave.files.imports.session"  # its frames lie just outside
 ENGINE = "reitos.autosave.", "reitos.carry.", "reitos.state.daemon.", "reitos.state.saving."
 PROBES = "stat", "access"  # with which a module asks whether a file exists
 ONLY_READING = {*file_calls.READERS, "listdir", "scandir", "getcwd", "getcwdb"}
-NATIVE_WRITERS = ("torch", "save", 1, "f"), ("safetensors.torch", "save_file", 1, "filename"), \
-    ("cv2", "imwrite", 0, "filename")
+# A guest kernel and reitos.load() lack the observer, which would keep the files that these replace.
+CHECKPOINTS = ("torch", "save", 1, "f"), ("safetensors.torch", "save_file", 1, "filename")
 
 SWITCHES = Patch("open, shutil.rmtree, the file functions of os, os.system, subprocess.Popen, sqlite3.connect",
                  "Only while a restore imports one of your modules, or a rebuild runs the set-up: keeps them "
@@ -214,7 +214,7 @@ class Calls(FileCalls):
 
     def _add_library(self, name: str, module: Any) -> None:
         create = self._translating(self._view.to_create)
-        wanted = [(function, create, *path) for library, function, *path in NATIVE_WRITERS if library == name]
+        wanted = [(function, create, *path) for library, function, *path in CHECKPOINTS if library == name]
         if name in ("sqlite3", "sqlite3.dbapi2"):
             wanted.append(("connect", self._connect, 0, "database"))
         if name == "h5py._hl.files":

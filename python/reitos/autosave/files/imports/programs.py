@@ -2,17 +2,14 @@
 
 No view can divert a program, and the first import has run it already. So a program is skipped, and appears to
 succeed, with these exceptions: it only asks something, as `which` does, or the module reads its output,
-leaves it running, or lacks a file that the command mentions. Even then, it is skipped if its command or
-script is seen to change an existing file, and one that was to keep running gets a notice. A Python script
-that keeps running is not examined. The folders of a skipped `mkdir` are made. A program whose output is read,
-and that changes files in another way, does so again.
+leaves it running, or lacks a file that the command mentions. The folders of a skipped `mkdir` are made.
+What a program overwrites or removes before the import ends is put back (repairs.py).
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import glob
 import inspect
 import os
 import re
@@ -22,19 +19,12 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos.autosave.files.imports.view import View
-from reitos.patches import patching
-from reitos.wording.messages import message
 
 SCRIPT_BYTES_MAX = 1 << 16
 SEPARATOR = re.compile(r"[;&|()\n]+")
 REDIRECTION = re.compile(r"&?>+\|?")
 PREFIXES = {"sudo", "env", "nohup", "exec", "xargs", "then", "do", "else", "{", "!"}
-SHELLS = {"sh", "bash", "dash", "zsh"}
-CHANGE_OPERANDS = {"rm", "rmdir", "unlink", "mv", "truncate", "shred", "tee"}
-CHANGE_LAST = {"cp", "ln", "rsync"}
-CHANGE_WITH_OPTION = {"find": {"-delete", "rm"}, "sed": {"-i"}}
 ONLY_ASKING = {"which", "type", "command", "hash", "test", "[", "grep", "pgrep", "ls", "cmp", "nvidia-smi"}
-PYTHON_REMOVAL = re.compile(r"\b(rmtree|os\.remove|unlink)\(")
 
 
 def _simple_commands(text: str) -> Iterator[list[str]]:
@@ -65,32 +55,26 @@ def _read_script(path: str) -> str:
 class Command:
     """What the text of a command shows, with that of the scripts which it names."""
 
-    def __init__(self, text: str, folder: str, keeps_running: bool) -> None:
+    def __init__(self, text: str, folder: str) -> None:
         self.text = text
-        self._keeps_running = keeps_running
         self.folders: list[str] = []  # the operands of mkdir
-        self.is_destructive = False
         self.only_asks = all(words[0] in ONLY_ASKING or "--version" in words
                              for words in filter(None, _simple_commands(text)))  # its status is the answer
         self._scripts: set[str] = set()
         self._examine(text, folder)
 
     def _examine(self, text: str, folder: str) -> None:
-        for words in filter(None, _simple_commands(text)):
-            program = os.path.basename(words[0])
-            operands = [word for word in words[1:] if not word.startswith("-")]
-            changed = [after for word, after in zip(words, words[1:]) if REDIRECTION.fullmatch(word)]
-            if program in CHANGE_OPERANDS or CHANGE_WITH_OPTION.get(program, set()).intersection(words):
-                changed += operands or [os.curdir]  # those of xargs are unknown
-            elif program in CHANGE_LAST:
-                changed += operands[-1:]
-            elif program == "cd" and operands:
-                folder = os.path.join(folder, os.path.expanduser(operands[0]))
-            elif program == "mkdir" and text is self.text:
-                self._note_folders(words[1:], folder)
-            else:
-                self._examine_code(program, words, folder)
-            self.is_destructive |= any(self._may_exist(word, folder) for word in changed)
+        for program, *words in filter(None, _simple_commands(text)):
+            if program == "cd" and words:
+                folder = os.path.join(folder, os.path.expanduser(words[-1]))
+            elif os.path.basename(program) == "mkdir" and text is self.text:
+                self._note_folders(words, folder)
+            names = [word for word in (program, *words) if word.endswith((".sh", ".py"))]
+            for name in names + ["Makefile"] * (program == "make"):
+                path = os.path.join(folder, name)
+                if path not in self._scripts:
+                    self._scripts.add(path)
+                    self._examine(_read_script(path) if name.endswith(".sh") else "", folder)
 
     def _note_folders(self, words: list[str], folder: str) -> None:
         for before, word in zip(["", *words], words):
@@ -99,27 +83,6 @@ class Command:
             path = os.path.expanduser(os.path.expandvars(word))
             if not re.search(r"^-|[$`{*]", path):
                 self.folders.append(os.path.join(folder, path))
-
-    def _examine_code(self, program: str, words: list[str], folder: str) -> None:
-        is_python = program.startswith("python") or program.endswith(".py")
-        codes = [after for word, after in zip(words, words[1:]) if word == "-c"]
-        names = [word for word in words if word.endswith((".sh", ".py"))] + ["Makefile"] * (program == "make")
-        paths = {os.path.join(folder, name) for name in names} - self._scripts
-        self._scripts |= paths
-        for code in *codes, *map(_read_script, paths):
-            if is_python and self._keeps_running and code not in codes:
-                continue  # a worker or a server, which removes files of its own
-            if is_python:
-                self.is_destructive |= bool(PYTHON_REMOVAL.search(code))
-            elif program in SHELLS or program.endswith(".sh"):
-                self._examine(code, folder)
-
-    def _may_exist(self, word: str, folder: str) -> bool:
-        path = os.path.expanduser(os.path.expandvars(word))
-        if "$" in path or "`" in path:
-            return True
-        matches = glob.glob(os.path.join(glob.escape(folder), path))
-        return any(not match.startswith("/dev/") for match in matches)
 
     def mentions(self, name: str) -> bool:
         pattern = re.compile(rf"(?<!\w){re.escape(name)}(?!\w)")
@@ -138,22 +101,20 @@ class Programs:
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._skipped: list[Command] = []  # those that would destroy nothing
+        self._skipped: list[Command] = []
         self._lacking: set[str] = set()  # the names of files and modules for want of which an import failed
 
     def _is_needed(self, command: Command) -> bool:
         missing = {os.path.basename(path) for path in self._view.missed if not os.path.lexists(path)}
         return any(map(command.mentions, missing | self._lacking))
 
-    def _may_run(self, text: str, folder: Any, keeps_running: bool, is_read: bool = False) -> bool:
+    def _may_run(self, text: str, folder: Any, is_used: bool) -> bool:
+        """`is_used`: the module reads the program's output, or leaves it running."""
         folder = self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir)))
-        command = Command(text, folder, keeps_running)
-        if not command.is_destructive:
-            if keeps_running or is_read or command.only_asks or self._is_needed(command):
-                return True
-            self._skipped.append(command)
-        elif keeps_running:
-            patching.notify(message("import-program-skipped", command=text))
+        command = Command(text, folder)
+        if is_used or command.only_asks or self._is_needed(command):
+            return True
+        self._skipped.append(command)
         for path in command.folders:
             self._make_folders(os.path.realpath(path))
         return False
@@ -188,7 +149,7 @@ class Programs:
         given = call.arguments
         if "args" in given:  # else the program has wrapped Popen
             text = _text_of(given["args"], given.get("shell", False))
-            keeps_running = not is_awaited or text.rstrip().endswith("&")
-            if not self._may_run(text, given.get("cwd"), keeps_running, given.get("stdout") == subprocess.PIPE):
+            is_used = not is_awaited or text.rstrip().endswith("&") or given.get("stdout") == subprocess.PIPE
+            if not self._may_run(text, given.get("cwd"), is_used):
                 given.update(args="exit 0", shell=True, executable=None, cwd=None)
         plain(*call.args, **call.kwargs)

@@ -1,11 +1,13 @@
 """Runs the user's modules that one restore imports, and tidies up when that restore ends.
 
 The modules share one View. While the code of one of them runs, calls.py leads the thread's file functions
-through that view, and programs.py decides on its commands. When the restore has assigned the saved variables,
-leftovers.py keeps or removes what is new, and descriptors.py connects what is still open to the real files.
+through that view, and programs.py decides on its commands. When it ends, repairs.py puts back what native code
+and programs have changed. When the restore has assigned the saved variables, leftovers.py keeps or removes what
+is new, and descriptors.py connects what is still open to the real files.
 
 An import's error passes to the restore, which reports the variables that need the module. A file that cannot be
-connected gets a notice. A process that is killed meanwhile leaves its scratch folder, and has changed no file.
+connected gets a notice. A process that is killed meanwhile leaves its scratch folder, and each file in its
+place or kept.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
-from reitos.autosave.files import events, import_writers
+from reitos.autosave.files import events, file_clock, import_writers, repairs
 from reitos.autosave.files.imports import is_users
 from reitos.autosave.files.imports.calls import Calls, repair_handlers
 from reitos.autosave.files.imports.descriptors import Descriptors
@@ -123,17 +125,43 @@ class Session:
         finally:
             self._calls.adopt(module)
 
+    @contextlib.contextmanager
+    def _repairing(self) -> Iterator[None]:
+        """Puts back what the block really changes, before the restore opens those files."""
+        folder = os.path.join(self._folder, "journal")
+        repairs.create(folder, self._folder, file_clock.barrier())
+        recording = repairs.Recording(folder)
+        try:
+            yield
+        finally:
+            recording.stop()
+            self._descriptors.flush()
+            self._repair(folder)
+
+    def _repair(self, folder: str) -> None:
+        view = self._view
+        repair = repairs.Repair(folder, view.large)
+        view.large = {}
+        try:
+            for notice in repair.run((), of_view=view.created):
+                patching.notify(notice)
+        except OSError as error:  # the module is usable all the same
+            patching.notify(message("import-files-unsettled", why=error))
+        view.created -= repair.list_older()
+        view.moves |= repair.displaced
+        view.is_unchanged &= not view.moves
+        shutil.rmtree(folder)
+
     def run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         """Executes one of the user's modules in the view."""
         if self._is_on:
             self._try(execute, module)
             return
         try:
-            with repeated_imports.in_first_folder(module.__name__), self._variables.watching():
-                with self._sparing_libraries(), self._turned(True):
+            with self._repairing(), repeated_imports.in_first_folder(module.__name__):
+                with self._variables.watching(), self._sparing_libraries(), self._turned(True):
                     self._try(execute, module)
         finally:
-            self._descriptors.flush()
             self._leftovers.note_imported(self._new)
             self._new = []
 
@@ -162,6 +190,8 @@ class Session:
         restored = import_writers.descriptors_of(open_files.reopening.files if open_files.reopening else ())
         for path, why in self._descriptors.connect(restored).items():
             patching.notify(message("import-file-disconnected", path=path, why=why))
+        for displaced in self._view.moves:
+            os.unlink(displaced)
 
 
 def current() -> Session:

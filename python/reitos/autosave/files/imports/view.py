@@ -7,7 +7,8 @@ are not part of the view.
 
 A file of more than overlay.COPY_BYTES_MAX is never copied. If the import truncates it, only appends to it or
 renames it, a private file takes its place, without the old contents. If the import opens it to change it in
-place, as with "r+" or SQLite, it gets the real file, and its writes are real: see to_change().
+place, as with "r+" or SQLite, it gets the real file. Its writes are then real, and a notice
+names the file. What native code and programs do passes the view by, and is put back (repairs.py).
 
 The views inherit from each other, so a change here also applies to the last two:
 
@@ -25,6 +26,7 @@ import shutil
 import stat
 import time
 
+from reitos.autosave.files.nodes import Node, survey
 from reitos.autosave.files.views import overlay
 from reitos.state.common.ignored_paths import is_output
 
@@ -39,6 +41,15 @@ def delete(real: str) -> None:
         os.unlink(real)
 
 
+def with_parents(path: str) -> list[str]:
+    """Returns the path and the folders above it, innermost first, without the root."""
+    found = []
+    while path:
+        found.append(path)
+        path = path.rpartition("/")[0]
+    return found
+
+
 class View(overlay.Overlay):
     """`folder` is an empty scratch folder."""
 
@@ -49,10 +60,19 @@ class View(overlay.Overlay):
         self.created: set[str] = set()  # real files and folders
         self.moved: set[str] = set()  # the new names of older files and folders
         self.missed: set[str] = set()  # paths that the import has looked for in vain
+        self.moves: dict[str, str] = {}  # the path that takes the place of a real file, once the code has run
+        self.large: dict[str, Node | None] = {}  # the older files that may really change, as they were
         self._bytes_to_move = overlay.COPY_BYTES_MAX  # of older files, which are copied for that
         self._since_ns = time.clock_gettime_ns(CLOCK_OF_FILES)
         self._removed_ns: dict[str, int] = {}  # by path: the real file's ctime when it was hidden
         overlay._real_folder.cache_clear()  # links may have changed since the last restore
+
+    def shown(self, path: str) -> str:
+        path = super().shown(path)
+        for fresh in with_parents(path) if self.moves else ():
+            if fresh in self.moves:
+                return self.moves[fresh] + path.removeprefix(fresh)
+        return path
 
     def locate(self, path: str, follows_link: bool) -> str | None:
         located = super().locate(path, follows_link)
@@ -107,6 +127,7 @@ class View(overlay.Overlay):
         if real == path and os.path.isfile(path) and os.path.getsize(path) > overlay.COPY_BYTES_MAX:
             # Here a write really changes an older file. The import needs its contents, as of a database, and
             # Overlay's refusal to copy it would fail an import that works in plain Python.
+            self.large = survey([path]) | self.large
             return path
         return super().to_change(path)
 

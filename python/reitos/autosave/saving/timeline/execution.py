@@ -20,7 +20,7 @@ from reitos.autosave.frames.transcript import Transcript
 from reitos.autosave.records import markers
 from reitos.autosave.records.savepoint import Details
 from reitos.autosave.records.verdict import FAILED, Verdict, advise
-from reitos.state.common import native_files
+from reitos.state.common import continue_options, deviations, native_files
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
@@ -292,6 +292,7 @@ class Execution:
         self.unsaved = unsaved_time.UnsavedTime(files.unobserved)
         self.state_files = state_files.StateFiles(lambda: self.unsaved.log)
         self._outputs = Outputs()
+        self.changed_outputs: set[str] = set()  # those that the plan for continuing has named
         self.ranks: Ranks | None = None  # set once the run has joined a job
         self.gather: evidence.Gather = evidence.alone
         self.point: Point | None = None  # of the savepoint that is being taken
@@ -476,6 +477,8 @@ class Execution:
         reopened, notices = reopening.files if reopening else [], []
         if written:
             notices = self._files.rewind(written, reopened, self.going_back is not None, has_waited)
+        if written and reopening and not has_waited:
+            notices += self._check_outputs(written, reopening)
         if reopening:
             notices += temporary_folders.create_missing(reopening.temporary_folders)
         if self.going_back:
@@ -485,6 +488,16 @@ class Execution:
         self.rewound.emit()
         self._files.watch()
         return notices
+
+    def _check_outputs(self, written: Written, reopening: open_files.Reopening) -> list[str]:
+        """Returns a notice if an earlier output is still not as it was at the savepoint."""
+        from reitos.autosave.files.checks import newer_work, replaced_outputs
+        if continue_options.KEEP_FILES in continue_options.chosen() or not self._files.may_have_run_on:
+            return []
+        unreturned = replaced_outputs.find_unreturned(written, self._files, reopening)
+        deviations.files_may_differ |= bool(unreturned or self.changed_outputs)
+        unnamed = sorted(unreturned - self.changed_outputs)
+        return [message("outputs-not-returned", files=newer_work.list_files(unnamed))] if unnamed else []
 
     def standing(self) -> Standing:
         """Returns what return_to() needs, should the next savepoint be withdrawn."""
