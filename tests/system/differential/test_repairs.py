@@ -19,7 +19,7 @@ QUICK = {
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module, in a package without __init__.py
 }
-REBUILT = {"script-code": (*range(7), *range(8, 12)),  # 7 edits a suspended generator, which a rebuild refuses
+REBUILT = {"script-code": (*range(7), *range(8, 16)),  # 7 edits a suspended generator, which a rebuild refuses
            "script-settings": range(12)}
 EXTENDED = [range(first, first + 50) for first in range(0, 1000, 50)]
 

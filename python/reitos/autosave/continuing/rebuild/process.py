@@ -14,6 +14,7 @@ from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing
 from reitos.state.common.reflection import ABSENT
 from reitos.state.process import ambient, library_state, modules, repeated_imports
+from reitos.state.restoring import reloaded
 
 # The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
 AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "pandas_options", "matplotlib",
@@ -28,6 +29,9 @@ class ProcessState:
     def __init__(self, saved: SavedState, namespace: dict[str, Any], shell: Any) -> None:
         self._saved = {name: value for name, value in saved.variables.items()
                        if not modules.is_variable(name) and not name.startswith(library_state.DERIVED)}
+        if modules.others(saved.ambient.get("own_modules", {})):
+            # What an edited module defines differently stays, as in a restore. The plan names those modules.
+            reloaded.keep_new_values(saved.ambient, self._saved)
         self._ambient = saved.ambient
         self._shell = shell
         self._live = modules.collect(namespace, shell)
