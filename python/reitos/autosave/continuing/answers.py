@@ -36,7 +36,8 @@ def _add_late_checks(plan: ChangePlan, cell: RunningCell, autosave: Autosave) ->
     The lines need no consent, because the checks run again. A new `--apply` overrules the checks, but one that
     was carried over a kill does not. Each word of late_checks.WORDS needs its own note here.
     """
-    checks = late_checks.current = late_checks.LateChecks(cell.files.find_log(autosave.undo_log), autosave.trains)
+    log = cell.files.find_log(autosave.undo_log)
+    checks = late_checks.current = late_checks.LateChecks(log, autosave.trains)
     for word in sorted(set(cell.execution.gather("late checks", checks.list_failed()))):
         note = message("batches-differed")
         plan.add(Change(Kind.FILE, "the last attempt", Verdict.CERTAIN, note=note, is_unavoidable=True))

@@ -10,7 +10,7 @@ from typing import Any
 from reitos.autosave.frames import displays
 from reitos.autosave.frames.transcript import Transcript, display_id_of, widget_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
-from reitos.state.common import deviations
+from reitos.state.common import deviations, late_checks
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notice, Notices
 from reitos.wording import losses
@@ -135,6 +135,7 @@ class ContinuedOutput:
     def end(self) -> None:
         self._stop_filtering()
         deviations.clear()
+        late_checks.current.trains = False  # a later cell's loader must report for itself
         with displays.guarded(self._notices):
             for bar in displays.take_final_bars():
                 if self._transcript:
