@@ -170,6 +170,13 @@ def test_earlier_training_does_not_run_again(nb):
     assert nb.value("result") == expected()
 
 
+@pytest.mark.parametrize(("name", "status"), [("loss", "ok"), ("output", "error")])
+def test_only_a_training_continues_with_fresh_workers(nb, name, status):
+    nb.run_until_killed("near, far = __import__('multiprocessing').Pipe()\nfor i in range(5):\n"
+                        f"    far.send(i); {name} = near.recv(); save_if(i == 1); kill_if(i == 3)")
+    assert ("The order of samples" in nb.shown(nb.run("%reitos continue", status))) == (status == "ok")
+
+
 def test_option_rebuilds_a_cell_without_gaps(nb):
     nb.run_until_killed("print('set-up'); seen = []\n"
                         "for i in range(5): seen += [i]; save_if(i == 1); kill_if(i == 3)")

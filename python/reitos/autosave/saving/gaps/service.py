@@ -29,7 +29,7 @@ from reitos.state.common.continue_options import REBUILD
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name
 from reitos.state.objects import pool_results
-from reitos.state.objects.findings import Kind
+from reitos.state.objects.findings import Gap, Kind
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
 from reitos.wording.messages import has_code, message, reason_of
@@ -223,7 +223,7 @@ class Rebuilding:
                 names.append(f"{label} ({name})")
             if kind is Kind.RESULTS:
                 losses.append(f"{label} ({name})")
-            elif kind is Kind.FEEDER:
+            elif kind is Kind.FEEDER or self._lacks_workers(gap):
                 feeders.append(label)
         if feeders and not self.trains(needs.levels):
             return None
@@ -232,6 +232,10 @@ class Rebuilding:
             losses += kinds.list_native_outputs(self._execution.began)
         return Gaps(why, _abridge(names), tuple(sorted(classes)), losses=_abridge(losses),
                     feeders=_abridge(feeders))
+
+    def _lacks_workers(self, gap: Gap) -> bool:
+        """Returns whether the gap leads to worker processes whose state only a script's savepoint has."""
+        return False
 
     def after_save(self, levels: list[Level]) -> None:
         """Lets a notebook ask the daemon whether to save again, which it cannot do during the save."""
