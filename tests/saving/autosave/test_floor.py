@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import run_status
 from cli import BUILD
-from test_rebuild import RUN, cli, kill, results, run_plainly  # noqa: F401 - `cli` is a fixture
+from killed_scripts import RUN, cli, kill, results, run_plainly  # noqa: F401 - `cli` is a fixture
 
 sys.path.insert(0, str(BUILD / "python"))
 

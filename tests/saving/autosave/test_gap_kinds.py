@@ -1,7 +1,9 @@
 """A gap is renewable, feeds the loop or holds results, and the run says which before any crash."""
 
 import pytest
-from test_rebuild import RUN, WHOLE, assert_rebuilt, cli, kill, results, run_plainly  # noqa: F401 - a fixture
+from killed_scripts import RUN, WHOLE, assert_rebuilt, cli, kill, results, run_plainly
+
+__all__ = ["cli"]  # a fixture
 
 LOSS_NOTICE = "A crash would lose the results in "
 LIBRARY = """\
@@ -83,21 +85,21 @@ FEEDERS = {
 }
 
 
-def start(cli, set_up, step, result="0"):  # noqa: F811
+def start(cli, set_up, step, result="0"):
     """Runs the loop until its kill, and returns what it has said."""
     (cli.home / "site-packages/things.py").write_text(LIBRARY)
     return kill(cli, LOOP.format(set_up=set_up, step=step, result=result), WHOLE).err
 
 
 @pytest.mark.parametrize("name", RESULTS)
-def test_results_are_named_before_a_crash_and_not_lost_unasked(cli, name):  # noqa: F811
+def test_results_are_named_before_a_crash_and_not_lost_unasked(cli, name):
     set_up, step, named = RESULTS[name]
     assert f"{LOSS_NOTICE}{named}, which" in start(cli, set_up, step)
     assert cli(*RUN).out.startswith("step 1\n")
 
 
 @pytest.mark.parametrize("name", EXACT)
-def test_gap_that_loses_nothing_continues_exactly(cli, name, monkeypatch):  # noqa: F811
+def test_gap_that_loses_nothing_continues_exactly(cli, name, monkeypatch):
     assert LOSS_NOTICE not in start(cli, *EXACT[name])
     second = cli(*RUN)
     assert second.out.startswith("step 7\n") and "Verified" in second.err, second.err
@@ -107,7 +109,7 @@ def test_gap_that_loses_nothing_continues_exactly(cli, name, monkeypatch):  # no
 
 
 @pytest.mark.parametrize("name", FEEDERS)
-def test_training_continues_with_a_fresh_feeder(cli, name):  # noqa: F811
+def test_training_continues_with_a_fresh_feeder(cli, name):
     assert LOSS_NOTICE not in start(cli, *FEEDERS[name])
     second = cli(*RUN)
     assert_rebuilt(cli, second)

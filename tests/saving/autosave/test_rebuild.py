@@ -1,40 +1,14 @@
 """A script that cannot be restored runs its set-up again, and its objects get the saved contents."""
 
 import signal
-import subprocess
 import textwrap
 
 import pytest
 import run_status
-from cli import PYTHON, Cli
-from long_cells import install_cues
+from killed_scripts import RUN, WHOLE, assert_rebuilt, cli, kill, results, run_plainly
 
-RUN = "run", "train.py", "--resume"
-HEAD = """\
-import multiprocessing, os, random, sys
-import numpy as np
-if os.path.exists("undisturbed"):
-    save_if = kill_if = lambda *args: None
-else:
-    from autosave_cues import kill_if, save_if
-def is_continued():
-    return os.path.exists("cue-kill")
-class Model:
-    def __init__(self, seed=0):
-        self.rng = np.random.default_rng(seed)
-        self.w = self.rng.normal(size=4)
-        self.half = self.w[:2]
-        self.steps = multiprocessing.Value("i", 0)  # its lock cannot be saved
-    def step(self):
-        self.w -= 0.1 * self.rng.normal(size=4) * random.random()
-        self.steps.value += 1
-        print("step", self.steps.value, flush=True)
-        return float(self.half.sum())
-def cues(count):
-    save_if(count == 5)
-    kill_if(count == 9)
-random.seed(1)
-"""
+__all__ = ["cli"]  # a fixture
+
 PROGRAMS = {
     "one loop": """
         model, total = Model(), 0
@@ -216,42 +190,6 @@ PROGRAMS = {
 }
 
 
-@pytest.fixture
-def cli():
-    made = Cli()
-    made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
-    yield made
-    made.close()
-
-
-def results(output):
-    return [line for line in output.splitlines() if line.startswith("result")]
-
-
-def run_plainly(cli):
-    folder = cli.home / "plain"
-    folder.mkdir()
-    (folder / "undisturbed").touch()
-    done = subprocess.run([PYTHON, cli.work / "train.py"], cwd=folder, capture_output=True, text=True,
-                          check=True)
-    return results(done.stdout)
-
-
-def kill(cli, source, head=HEAD):
-    """Returns the first attempt. Its output goes to files, since its workers would keep a pipe open."""
-    (cli.work / "train.py").write_text(head + textwrap.dedent(source))
-    with open(cli.home / "out", "w") as out, open(cli.home / "err", "w") as err:
-        first = cli(*RUN, rc=-signal.SIGKILL, stdout=out, stderr=err)
-    first.out, first.err = (cli.home / "out").read_text(), (cli.home / "err").read_text()
-    return first
-
-
-def assert_rebuilt(cli, done):
-    assert "Running the set-up again" in done.err
-    assert "Starting from the beginning" not in done.err, done.err
-    assert "cannot " not in (cli.data / "run/scripts.log").read_text()
-
-
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program_with_a_gap_continues_exactly(cli, name):
     first = kill(cli, PROGRAMS[name])
@@ -410,7 +348,6 @@ def test_rebuilt_run_that_differs_goes_on(cli):
 
 # ---- savepoints without gaps ----
 
-WHOLE = HEAD.replace('multiprocessing.Value("i", 0)', 'type("Count", (), {"value": 0})()')
 LIBRARY = """\
 class Handle:
     def __init__(self):
