@@ -57,6 +57,7 @@ TEXTS = {
     "cells-not-replayed": "It cannot run again ({why}), so what it made from the old values cannot be updated. To apply the change, first run the cells that use those values.",
     "change-failed": "the change to {name} failed ({why})",
     "change-not-in-effect": "the changes to {names} did not reach the running code",
+    "change-refused": "The run was not allowed to overwrite or delete {path}, because that is an earlier attempt's result and there is no space to keep it. The file is unchanged. Move it or free some disk space, and then start the run again.",
     "changed-copy": "{name} becomes a changed copy, and {holders} keeps the savepoint's.",
     "changed-since-accepted": "An input or a module has changed since you accepted the plan.",
     "changed-while-aside": "These files or packages were replaced while the run had stepped aside, and it may use the new ones from here on: {names}.",

@@ -105,11 +105,11 @@ static void append(struct call *call, int kind, const char *path, const struct s
         end(call);
         call->journal = open_journal(call->folder);
     }
-    int size =
-        snprintf(record, sizeof record, "\n%c %d %u %ju %ju %jd %" PRId64 " %zu%c%s%c%s%c%s%c",
-                 kind, (int)getpid(), was->st_mode, (uintmax_t)was->st_dev, (uintmax_t)was->st_ino,
-                 (intmax_t)was->st_size, audit_nanoseconds(was->st_mtim), strlen(path), 0, path, 0,
-                 kept, 0, target, 0);
+    int size = snprintf(record, sizeof record,
+                        "\n%c %d %u %ju %ju %jd %" PRId64 " %" PRId64 "%c%s%c%s%c%s%c;", kind,
+                        (int)getpid(), was->st_mode, (uintmax_t)was->st_dev, (uintmax_t)was->st_ino,
+                        (intmax_t)was->st_size, audit_nanoseconds(was->st_mtim),
+                        audit_nanoseconds(was->st_ctim), 0, path, 0, kept, 0, target, 0);
     getrlimit(RLIMIT_FSIZE, &limit); /* a write beyond it would kill the program */
     rlim_t next = (rlim_t)syscall(SYS_lseek, call->journal, 0, SEEK_END) + sizeof record;
     if (next > JOURNAL_BYTES_MAX || next > limit.rlim_cur ||
@@ -214,6 +214,13 @@ static bool has_effect(int kind, const char *path, mode_t mode)
     return kind != AUDIT_MKDIR;
 }
 
+/* Records the call with a capital letter, and returns false. */
+static bool refuse(struct call *call, int kind, const char *path, const struct stat *was)
+{
+    append(call, kind - 'a' + 'A', path, was, "");
+    return false;
+}
+
 /* Keeps and records what is at a resolved path. Returns false if the change is refused. */
 static bool observe(struct call *call, int kind, const char *path)
 {
@@ -225,15 +232,15 @@ static bool observe(struct call *call, int kind, const char *path)
         syscall(SYS_newfstatat, AT_FDCWD, path, &was, AT_SYMLINK_NOFOLLOW);
     if (!has_effect(kind, path, was.st_mode))
         return true;
-    if (kind != AUDIT_CREATED && is_refused(call, path)) {
-        append(call, kind - 'a' + 'A', path, &was, "");
-        return false;
-    }
+    if (kind != AUDIT_CREATED && is_refused(call, path))
+        return refuse(call, kind, path, &was);
     if (S_ISLNK(was.st_mode)) /* its text is all that there is to keep */
         syscall(SYS_readlinkat, AT_FDCWD, path, kept, sizeof kept - 1);
     struct endangered file = {call->folder, &call->header, path, &was, (enum audit_kind)kind};
-    if (S_ISREG(was.st_mode) && keeping_keep(&file, kept) == KEPT_BY_LINK &&
-        kind == AUDIT_REPLACE) {
+    enum kept outcome = S_ISREG(was.st_mode) ? keeping_keep(&file, kept) : NOT_KEPT;
+    if (outcome == RESULT_NOT_KEPT)
+        return refuse(call, kind, path, &was);
+    if (outcome == KEPT_BY_LINK && kind == AUDIT_REPLACE) {
         append(call, AUDIT_REMOVE, path, &was, kept);
         keeping_replace_by_empty(&file);
         append(call, kind, path, &(struct stat){0}, "");

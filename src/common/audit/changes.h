@@ -23,8 +23,9 @@
 
 #define AUDIT_ENV_WRITES "REITOS_WRITES"
 
-/* Returns false if the call must fail, because the reader has marked the path as refused. It
- * ignores the kinds that change nothing. AUDIT_MKDIR stands for any call that makes a new name. */
+/* Returns false if the call must fail, because its path is marked as refused or is a result that
+ * cannot be kept (keeping.h). It ignores the kinds that change nothing. AUDIT_MKDIR stands for any
+ * call that makes a new name. */
 bool audit_allows_change(enum audit_kind kind, int dir, const char *path, const void *caller);
 /* Likewise, for a rename. `flags` are those of renameat2(). */
 bool audit_allows_rename(int from_dir, const char *from, int to_dir, const char *to, unsigned flags,

@@ -1,6 +1,5 @@
 #include "audit/keeping.h"
 
-#include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
 #include <linux/fs.h>
@@ -27,6 +26,12 @@ static bool is_precious(const struct endangered *file)
     return (from < modified && modified <= until) || (from < changed && changed <= until);
 }
 
+static bool is_result(const struct endangered *file)
+{
+    int64_t modified = audit_nanoseconds(file->status->st_mtim);
+    return file->header->results_from_ns < modified && modified <= file->header->precious_until_ns;
+}
+
 /* No savepoint knows a file that was created after the last one. Old kernels cannot tell. */
 static bool is_new(const struct endangered *file)
 {
@@ -45,14 +50,20 @@ static bool has_space(const char *folder, off_t size)
     return !disk.f_blocks || (uint64_t)size <= disk.f_bavail * (uint64_t)disk.f_bsize / FREE_SHARE;
 }
 
-/* Returns false if the file has been copied in this period. */
-static bool claim_copy(const struct endangered *file)
+/* Names the mark of a file that has been copied: in this period, or as it is now if it is a result,
+ * which may be large. The reader removes only the first kind. */
+static void name_claim(const struct endangered *file, char claim[AUDIT_PATH_MAX])
 {
-    char claim[AUDIT_PATH_MAX];
-    snprintf(claim, sizeof claim, "%s/copied-%" PRId64 "-%ju-%ju", file->folder,
-             file->header->period_ns, (uintmax_t)file->status->st_dev,
-             (uintmax_t)file->status->st_ino);
-    return syscall(SYS_mknodat, AT_FDCWD, claim, S_IFREG | 0600, 0) == 0 || errno != EEXIST;
+    const struct stat *status = file->status;
+    snprintf(claim, AUDIT_PATH_MAX, "%s/%s-%" PRId64 "-%ju-%ju", file->folder,
+             is_result(file) ? "result" : "copied",
+             is_result(file) ? audit_nanoseconds(status->st_mtim) : file->header->period_ns,
+             (uintmax_t)status->st_dev, (uintmax_t)status->st_ino);
+}
+
+static bool is_claimed(const char *claim)
+{
+    return syscall(SYS_faccessat, AT_FDCWD, claim, F_OK) == 0;
 }
 
 /* ---- copies ---- */
@@ -77,7 +88,7 @@ static int write_copy(void *argument)
     for (long sent = copy->may_take_space; left > 0 && sent > 0; left -= sent)
         sent = syscall(SYS_sendfile, target, source, NULL, left);
     syscall(SYS_utimensat, target, NULL, (struct timespec[]){was->st_atim, was->st_mtim}, 0);
-    /* Another process may have found the claim, and truncated the file meanwhile. */
+    /* Another process may have copied and truncated the file meanwhile. */
     copy->is_whole = !left && syscall(SYS_fstat, source, &now) == 0 &&
                      audit_nanoseconds(now.st_mtim) == audit_nanoseconds(was->st_mtim);
     return 0;
@@ -145,15 +156,24 @@ static void name_kept_file(const struct endangered *file, const char *place,
              strrchr(file->path, '/') + 1, (int)getpid(), audit_nanoseconds(now));
 }
 
-/* A link keeps a file only if no later call can write to it. A small file is copied instead of
- * replaced, because the program may rely on its inode, as it does for a lock. */
-static bool can_link(const struct endangered *file)
+/* A link keeps a file only if no later call can write to it. */
+static bool keep_by_link(const struct endangered *file, const char *kept)
 {
     const struct stat *status = file->status;
-    if (file->kind == AUDIT_REMOVE)
-        return true;
-    return file->kind == AUDIT_REPLACE && status->st_size > file->header->copy_bytes_max &&
-           status->st_nlink == 1 && status->st_uid == geteuid();
+    bool is_replaceable = status->st_nlink == 1 && status->st_uid == geteuid();
+    if (file->kind == AUDIT_UPDATE || (file->kind == AUDIT_REPLACE && !is_replaceable))
+        return false;
+    return syscall(SYS_linkat, AT_FDCWD, file->path, AT_FDCWD, kept, 0) == 0;
+}
+
+/* A large file that is opened for an update may only be read, so that has a limit. */
+static bool may_copy(const struct endangered *file)
+{
+    off_t size = file->status->st_size;
+    if (!is_precious(file))
+        return size <= file->header->copy_bytes_max;
+    return file->kind != AUDIT_UPDATE || is_result(file) ||
+           size <= file->header->precious_copy_bytes_max;
 }
 
 static bool needs_keeping(const struct endangered *file)
@@ -167,25 +187,31 @@ static bool needs_keeping(const struct endangered *file)
 
 enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
 {
-    char place[AUDIT_PATH_MAX];
-    off_t size = file->status->st_size;
-    bool precious = is_precious(file);
-    if (!needs_keeping(file) || (!can_link(file) && !claim_copy(file)))
+    char place[AUDIT_PATH_MAX], claim[AUDIT_PATH_MAX];
+    if (!needs_keeping(file))
         return NOT_KEPT;
-    if (!precious || !find_precious_place(file, place))
+    name_claim(file, claim);
+    if (file->kind != AUDIT_REMOVE && is_claimed(claim))
+        return NOT_KEPT;
+    if (!is_precious(file) || !find_precious_place(file, place))
         snprintf(place, sizeof place, "%s", file->folder);
     name_kept_file(file, place, kept);
-    bool fits = has_space(place, size);
-    if (can_link(file) && (precious || fits) &&
-        syscall(SYS_linkat, AT_FDCWD, file->path, AT_FDCWD, kept, 0) == 0)
+    bool fits = has_space(place, file->status->st_size);
+    /* A small file keeps its inode if space allows, because the program may use it as a lock. */
+    bool prefers_link =
+        file->kind == AUDIT_REMOVE || file->status->st_size > file->header->copy_bytes_max;
+    if (prefers_link && (fits || is_precious(file)) && keep_by_link(file, kept))
         return KEPT_BY_LINK;
-    /* A large file that is opened for an update may only be read. */
-    bool is_lost = precious && file->kind != AUDIT_UPDATE;
-    int64_t limit = precious ? file->header->precious_copy_bytes_max : file->header->copy_bytes_max;
-    if (copy_file(&(struct copy){file, kept, fits && (is_lost || size <= limit), false}))
+    if (copy_file(&(struct copy){file, kept, fits && may_copy(file), false})) {
+        syscall(SYS_mknodat, AT_FDCWD, claim, S_IFREG | 0600, 0);
         return KEPT_BY_COPY;
+    }
+    bool is_lost =
+        file->kind != AUDIT_UPDATE && !is_claimed(claim); /* or another process was first */
+    if (is_lost && is_precious(file) && keep_by_link(file, kept))
+        return KEPT_BY_LINK;
     *kept = '\0';
-    return NOT_KEPT;
+    return is_lost && is_result(file) ? RESULT_NOT_KEPT : NOT_KEPT;
 }
 
 void keeping_replace_by_empty(const struct endangered *file)

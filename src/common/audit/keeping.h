@@ -3,7 +3,8 @@
  *
  * A file that only an undo may need is kept in the journal's folder, if space allows. A *precious*
  * file must outlast the run, and may be on another file system. It is kept in a hidden folder of
- * the user's, where it stays even if nobody reads the journal.
+ * the user's, where it stays even if nobody reads the journal. A *result* is a precious file that
+ * no attempt will produce again, so no call may destroy it unless it is kept.
  */
 #ifndef REITOS_AUDIT_KEEPING_H
 #define REITOS_AUDIT_KEEPING_H
@@ -21,6 +22,7 @@ struct journal_header {
     int64_t read_bytes, reader_pid;
     int64_t period_ns; /* when the present settings began; a file is copied once in a period */
     int64_t precious_from_ns, precious_until_ns; /* a file that last changed then is precious */
+    int64_t results_from_ns; /* a precious file that was modified later is a *result* */
     int64_t copy_bytes_max, precious_copy_bytes_max;
     int32_t keeps_for_undo, has_marks;
     char ignored[512]; /* a folder of ours with its final slash, or empty */
@@ -35,7 +37,7 @@ struct endangered {
     enum audit_kind kind; /* of the call */
 };
 
-enum kept { NOT_KEPT, KEPT_BY_LINK, KEPT_BY_COPY };
+enum kept { NOT_KEPT, KEPT_BY_LINK, KEPT_BY_COPY, RESULT_NOT_KEPT };
 
 /* Writes the kept name, or "" if the file needs no keeping or cannot be kept. If a link keeps the
  * file from AUDIT_REPLACE, keeping_replace_by_empty() must follow. Both may change errno. */

@@ -72,7 +72,8 @@ class Gaps:
     def was_modified_in_gap(self, node: Node) -> bool:
         return any(gap.start_ns < node.mtime_ns <= gap.end_ns for gap in self._gaps)
 
-    def is_later(self, path: str, node: Node) -> bool:
+    def is_later(self, path: str, node: Node, changed_ns: int | None = None) -> bool:
+        """changed_ns: the status time of a file that has changed since `node` was read."""
         if node.inode in self._later or SUFFIX in path.removeprefix(os.getcwd()):
             return True
         if node.inode in self._own:
@@ -80,20 +81,15 @@ class Gaps:
         if self.was_modified_in_gap(node):
             return True
         try:
-            changed_ns = os.lstat(path).st_ctime_ns
+            changed_ns = changed_ns or os.lstat(path).st_ctime_ns
         except FileNotFoundError:  # another process has just deleted it
             return False
         return any(gap.status_start_ns < changed_ns <= gap.end_ns for gap in self._gaps)
 
-    def was_later(self, node: Node, is_in_span: bool) -> bool:
-        """Like is_later(), for a file that has changed since. is_in_span: one of its times was in span()."""
-        if node.inode in self._later:
-            return True
-        if node.inode in self._own:
-            return False
-        if self.was_modified_in_gap(node):
-            return True
-        return is_in_span and (self.has_gone_back or node.mtime_ns <= self.span()[0])
+    def find_first_result_ns(self) -> int | None:
+        """Returns when the first gap starts whose files the run may not produce again."""
+        return min((gap.start_ns for gap in self._gaps if gap.is_unfinished or gap.status_start_ns == 0),
+                   default=None)
 
     def is_repeated(self, node: Node) -> bool:
         """Returns whether an interrupted attempt wrote the file, so that the run will produce it again."""

@@ -30,13 +30,14 @@ from reitos.state.common.event import Event
 
 VARIABLE = "REITOS_WRITES"
 POSITION = struct.Struct("qq")  # how far the journal has been read, and by which process
-SETTINGS = struct.Struct("5q2i512s512s")  # with POSITION, struct journal_header
+SETTINGS = struct.Struct("6q2i512s512s")  # with POSITION, struct journal_header
 HEADER_BYTES = POSITION.size + SETTINGS.size
 TEXT_BYTES_MAX = 511  # of a path in the header
 ROTATED_BYTES = 1 << 20
+FOR_EVER_NS = 1 << 62
 DAY_S = 86400
 UNREAD_DAYS = 30
-RECORD = re.compile(rb"\n([a-zA-Z]) (\d+) (\d+) (\d+) (\d+) (\d+) (-?\d+) (\d+)\0" + rb"([^\0]*)\0" * 3)
+RECORD = re.compile(rb"\n((?i:[wuamndvx]))" + rb" (-?\d{1,20})" * 7 + rb"\0" + rb"([^\0]*)\0" * 3 + b";")
 KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, events.ALL_BYTES),
          b"m": (events.NAME, 0), b"n": (events.NAME, 0), b"d": (events.REMOVE, 0), b"v": (events.RENAME, 0),
          b"x": (events.PROGRAM, 0)}
@@ -57,8 +58,9 @@ class Observed(NamedTuple):
     kept: str  # a link to that file or a copy of it; empty if it was not kept, or was copied before
     pid: int
     is_childs: bool  # the call is not that of the process which was reading the journal then
-    is_refused: bool = False  # the call has failed; see mark()
+    is_refused: bool = False  # the call has failed, because of mark() or because a result cannot be kept
     truncates: bool = False  # otherwise a write may have changed nothing
+    changed_ns: int = 0  # the status time of `was`
 
 
 class Keeping(NamedTuple):
@@ -68,17 +70,15 @@ class Keeping(NamedTuple):
     precious_from_ns: int = 0
     precious_until_ns: int = 0
     update_bytes_max: int = file_prefix.COPY_BYTES_MAX  # of a precious file that may change in place
+    results_from_ns: int = FOR_EVER_NS
 
 
 def decode(data: bytes, owner: int) -> tuple[list[Observed], int]:
     """Returns the whole records, and where the last of them ends. It skips what a full disk has cut."""
     found, end = [], 0
-    while match := RECORD.search(data, end):
+    for match in RECORD.finditer(data):
         letter, *numbers, path, kept, target = match.groups()
-        pid, mode, device, inode, size, mtime_ns, length = map(int, numbers)
-        if len(path) != length or letter.lower() not in KINDS:
-            end = match.start() + 1
-            continue
+        pid, mode, device, inode, size, mtime_ns, ctime_ns = map(int, numbers)
         end = match.end()
         kind, keeps = KINDS[letter.lower()]
         change = Change(kind, os.fsdecode(path), keeps, os.fsdecode(target))
@@ -88,7 +88,7 @@ def decode(data: bytes, owner: int) -> tuple[list[Observed], int]:
         elif mode:
             was = node_of(change.path, mode, device, inode, size, mtime_ns)
         found.append(Observed(change, was, os.fsdecode(kept), pid, pid != owner, letter.isupper(),
-                              letter == b"w"))
+                              letter == b"w", ctime_ns))
     return found, end
 
 
@@ -171,8 +171,9 @@ class Journal:
         working = os.path.normpath(os.path.join(os.readlink("/proc/self/cwd"), mark.script_folder))
         is_ours = self._ignored and not pathlib.Path(working).is_relative_to(self._ignored)
         return SETTINGS.pack(time.time_ns(), keeping.precious_from_ns, keeping.precious_until_ns,
-                             file_prefix.COPY_BYTES_MAX, keeping.update_bytes_max, keeping.for_undo,
-                             self._has_marks, _fit(self._ignored + os.sep) if is_ours else b"",
+                             keeping.results_from_ns, file_prefix.COPY_BYTES_MAX, keeping.update_bytes_max,
+                             keeping.for_undo, self._has_marks,
+                             _fit(self._ignored + os.sep) if is_ours else b"",
                              _fit(working) or _fit(self.folder))
 
     def _replace(self) -> None:

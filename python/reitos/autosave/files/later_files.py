@@ -282,7 +282,7 @@ class LaterFiles:
         if node is None or not node.size or databases.main_file(path) != path:
             return observed
         is_precious = SUFFIX in os.path.dirname(staged)
-        is_later = is_precious if is_of_crash else self.gaps.was_later(node, is_precious)
+        is_later = is_precious if is_of_crash else self.gaps.is_later(path, node, observed.changed_ns)
         if not is_later and not self.is_paused:
             return observed
         is_deleted = change.kind == REMOVE and not os.path.lexists(path)

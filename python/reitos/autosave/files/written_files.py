@@ -48,12 +48,12 @@ from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
-from reitos.autosave.files.journal import Keeping, Observed, drop_precious, opened_natively
+from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed, drop_precious, opened_natively
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.observer import Observer
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
-from reitos.autosave.files.rewind import Rewind
+from reitos.autosave.files.rewind import Rewind, shown
 from reitos.autosave.files.series import Series
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
@@ -80,7 +80,6 @@ INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
-FOR_EVER_NS = 1 << 62
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
 
@@ -627,6 +626,9 @@ class WrittenFiles:
         if self._is_watching:
             precious = (0, FOR_EVER_NS) if self._later.is_paused or self.guard else self._later.gaps.span()
             keeping = Keeping(is_savepoint or bool(self._logs) or self._later.is_active, *precious)
+            results_from_ns = self._later.gaps.find_first_result_ns()
+            if results_from_ns and continue_options.KEEP_FILES not in continue_options.chosen():
+                keeping = keeping._replace(results_from_ns=results_from_ns)
             self._set_heartbeat()
         self.observer.configure(keeping, is_savepoint)
 
@@ -648,6 +650,8 @@ class WrittenFiles:
             kind, path, _, target = observed.change
             if kind != events.PROGRAM and not observed.is_refused:
                 self._paths.announce(target or path, is_certain=bool(target))
+            if observed.is_refused and not self.guard:
+                self._notices.show(message("change-refused", path=shown(path)), True)
             if not self._is_watching or observed.is_refused:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:

@@ -41,7 +41,8 @@ class Kept(NamedTuple):
 
 def journal_of(attempt: Attempt) -> Journal:
     journal = Journal(f"{attempt.folder}/{job.WRITES}", attempt.settings["data"])
-    journal.keeping = Keeping(False, *earlier_attempts.of_job(attempt.path) or ())
+    if earlier := earlier_attempts.of_job(attempt.path):
+        journal.keeping = Keeping(False, *earlier, results_from_ns=earlier.start_ns)
     return journal
 
 
@@ -49,6 +50,8 @@ def _take(observed: Observed) -> Kept | None:
     """Moves a file that the library has kept to its kept name, unless it is no output or has not changed."""
     path, was = observed.change.path, observed.was
     kept = None
+    if observed.is_refused:
+        report(message("change-refused", path=shown(path)))
     if was and os.path.exists(observed.kept) and is_followed(path) and node_at(path) != was:
         kept = Kept(path, shutil.move(observed.kept, kept_copies.name_for(path)), was.inode, was.mtime_ns)
     drop_precious(observed)
