@@ -614,7 +614,7 @@ class RunningCell:
         self.interruption.before_save()
         self.divergence.before_savepoint()
         self.witness.approach(levels)
-        self.execution.note_training(levels, self.rebuilding.is_in_training(levels), self.notices.log)
+        self.execution.note_training(levels, self.rebuilding.is_in_training, self.notices.log)
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save_at_loop(frames, levels, where)
         self.pause.after_save(where, is_resumable)

@@ -391,12 +391,13 @@ class Execution:
         if self._loss:
             self.loss_name = self._loss["name"]
 
-    def note_training(self, levels: list[Level], trains: bool, log: Callable[[str], None]) -> None:
+    def note_training(self, levels: list[Level], trains: Callable[[list[Level]], bool],
+                      log: Callable[[str], None]) -> None:
         """Reads what the floor needs of the savepoint that is about to be taken."""
         from reitos.autosave.frames import loop_counts
         self._loop_counts = None
         try:
-            self._loop_counts = loop_counts.capture(levels) if trains else None
+            self._loop_counts = loop_counts.capture(levels) if trains(levels) else None
         except Exception as error:  # the other ways need no counts
             log(f"cannot count the loops' items: {error!r}")
 
