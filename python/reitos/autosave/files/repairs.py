@@ -179,7 +179,7 @@ class Repair:
         for path, was in sorted(self.before.items()):  # a folder precedes its entries
             if was is None or any(is_inside(path + os.sep, each) for each in spared):
                 continue
-            if not _is_damaged(path, was):
+            if not _is_damaged(path, was) or self._is_marker(path, was):
                 continue
             if path in staying:
                 self._keep_earlier(path, was)
@@ -200,6 +200,12 @@ class Repair:
         if kept := kept_copies.summarize(filter(os.path.lexists, self._kept), NAMES_MAX):
             notices.append(message("set-up-contents-kept", paths=_list(kept)))
         return notices
+
+    def _is_marker(self, path: str, was: Node) -> bool:
+        """Returns whether it is an empty file in a cache, as for a stale lock, whose folder has stayed."""
+        if was.kind != FILE or was.size:
+            return False
+        return is_cached_data(path) and os.path.dirname(path) not in self.before
 
     def _is_held(self, path: str) -> bool:
         """Returns whether a writer relies on the present contents. A log of this process can move on."""
