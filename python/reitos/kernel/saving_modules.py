@@ -21,6 +21,7 @@ NAMES = """
     autosave.files.inputs.changed
     autosave.files.inputs.lines
     autosave.files.inputs.pacing
+    autosave.frames.learning
     autosave.frames.loss
     autosave.frames.position
     autosave.frames.run_magic

@@ -6,6 +6,7 @@ module_files = files(
   'constants.py',
   'context.py',
   'displays.py',
+  'learning.py',
   'lightning_display.py',
   'live_counters.py',
   'loop_counts.py',

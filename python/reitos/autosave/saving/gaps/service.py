@@ -139,9 +139,9 @@ class Rebuilding:
         return any(self._trains(level, loop) for level, loop in _list_loops(levels))
 
     def _trains(self, level: Level, loop: ast.stmt) -> bool:
-        from reitos.autosave.frames import loss
+        from reitos.autosave.frames import learning, loss
         if not self.step_lines:
-            return loss.is_computed_in(level, loop)
+            return loss.is_computed_in(level, loop) or learning.is_shown_by(loop)
         return self.step_lines.get(id(level.frame.f_code)) in range(loop.lineno, (loop.end_lineno or 0) + 1)
 
     def _may_fill(self, obstacle: str | None, needs: Needs) -> bool:
