@@ -18,12 +18,39 @@
 #define CLOCK_SKEW_S 5 /* by which a file server's clock may be ahead */
 #define COPIER_STACK_BYTES 8192
 
-static bool is_precious(const struct endangered *file)
+/* A mark is an empty file in the journal's folder, named after a file's inode and a time. */
+static void name_mark(const struct endangered *file, const char *kind, int64_t time_ns,
+                      char mark[AUDIT_PATH_MAX])
 {
+    snprintf(mark, AUDIT_PATH_MAX, "%s/%s-%" PRId64 "-%ju-%ju", file->folder, kind, time_ns,
+             (uintmax_t)file->status->st_dev, (uintmax_t)file->status->st_ino);
+}
+
+static bool exists(const char *path)
+{
+    return syscall(SYS_faccessat, AT_FDCWD, path, F_OK) == 0;
+}
+
+static bool make_mark(const char *mark)
+{
+    return syscall(SYS_mknodat, AT_FDCWD, mark, S_IFREG | 0600, 0) == 0;
+}
+
+/* An append moves a file's times out of the period, so it leaves a mark. */
+static bool check_precious(const struct endangered *file)
+{
+    char mark[AUDIT_PATH_MAX];
     int64_t from = file->header->precious_from_ns, until = file->header->precious_until_ns;
     int64_t modified = audit_nanoseconds(file->status->st_mtim);
     int64_t changed = audit_nanoseconds(file->status->st_ctim);
-    return (from < modified && modified <= until) || (from < changed && changed <= until);
+    if (!until)
+        return false;
+    name_mark(file, "grown", file->header->period_ns, mark);
+    bool is_in_period =
+        (from < modified && modified <= until) || (from < changed && changed <= until);
+    if (is_in_period && file->kind == AUDIT_APPEND)
+        make_mark(mark);
+    return is_in_period || exists(mark);
 }
 
 static bool is_result(const struct endangered *file)
@@ -48,22 +75,6 @@ static bool has_space(const char *folder, off_t size)
     if (syscall(SYS_statfs, folder, &disk) < 0)
         return false;
     return !disk.f_blocks || (uint64_t)size <= disk.f_bavail * (uint64_t)disk.f_bsize / FREE_SHARE;
-}
-
-/* Names the mark of a file that has been copied: in this period, or as it is now if it is a result,
- * which may be large. The reader removes only the first kind. */
-static void name_claim(const struct endangered *file, char claim[AUDIT_PATH_MAX])
-{
-    const struct stat *status = file->status;
-    snprintf(claim, AUDIT_PATH_MAX, "%s/%s-%" PRId64 "-%ju-%ju", file->folder,
-             is_result(file) ? "result" : "copied",
-             is_result(file) ? audit_nanoseconds(status->st_mtim) : file->header->period_ns,
-             (uintmax_t)status->st_dev, (uintmax_t)status->st_ino);
-}
-
-static bool is_claimed(const char *claim)
-{
-    return syscall(SYS_faccessat, AT_FDCWD, claim, F_OK) == 0;
 }
 
 /* ---- copies ---- */
@@ -166,51 +177,71 @@ static bool keep_by_link(const struct endangered *file, const char *kept)
     return syscall(SYS_linkat, AT_FDCWD, file->path, AT_FDCWD, kept, 0) == 0;
 }
 
-/* A large file that is opened for an update may only be read, so that has a limit. */
-static bool may_copy(const struct endangered *file)
+static bool destroys_contents(const struct endangered *file)
 {
-    off_t size = file->status->st_size;
-    if (!is_precious(file))
-        return size <= file->header->copy_bytes_max;
-    return file->kind != AUDIT_UPDATE || is_result(file) ||
-           size <= file->header->precious_copy_bytes_max;
-}
-
-static bool needs_keeping(const struct endangered *file)
-{
-    if (file->kind != AUDIT_REMOVE && file->kind != AUDIT_REPLACE && file->kind != AUDIT_UPDATE)
-        return false;
     if (!file->status->st_size)
         return false;
-    return is_precious(file) || (file->header->keeps_for_undo && !is_new(file));
+    return file->kind == AUDIT_REMOVE || file->kind == AUDIT_REPLACE || file->kind == AUDIT_UPDATE;
 }
 
-enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
+/* A large file that is opened for an update may only be read, perhaps by many workers at once. So
+ * only a result is copied, by the first of them, and not again while it stays as it is. */
+static bool may_copy(const struct endangered *file, bool is_precious)
 {
-    char place[AUDIT_PATH_MAX], claim[AUDIT_PATH_MAX];
-    if (!needs_keeping(file))
-        return NOT_KEPT;
-    name_claim(file, claim);
-    if (file->kind != AUDIT_REMOVE && is_claimed(claim))
-        return NOT_KEPT;
-    if (!is_precious(file) || !find_precious_place(file, place))
-        snprintf(place, sizeof place, "%s", file->folder);
+    char mark[AUDIT_PATH_MAX];
+    off_t size = file->status->st_size;
+    if (!is_precious)
+        return size <= file->header->copy_bytes_max;
+    if (file->kind != AUDIT_UPDATE || size <= file->header->precious_copy_bytes_max)
+        return true;
+    name_mark(file, "result", audit_nanoseconds(file->status->st_mtim), mark);
+    return is_result(file) && make_mark(mark);
+}
+
+static enum kept keep_in(const struct endangered *file, const char *place, bool is_precious,
+                         char kept[AUDIT_PATH_MAX])
+{
     name_kept_file(file, place, kept);
     bool fits = has_space(place, file->status->st_size);
     /* A small file keeps its inode if space allows, because the program may use it as a lock. */
     bool prefers_link =
         file->kind == AUDIT_REMOVE || file->status->st_size > file->header->copy_bytes_max;
-    if (prefers_link && (fits || is_precious(file)) && keep_by_link(file, kept))
+    if (prefers_link && (fits || is_precious) && keep_by_link(file, kept))
         return KEPT_BY_LINK;
-    if (copy_file(&(struct copy){file, kept, fits && may_copy(file), false})) {
-        syscall(SYS_mknodat, AT_FDCWD, claim, S_IFREG | 0600, 0);
+    if (copy_file(&(struct copy){file, kept, fits && may_copy(file, is_precious), false}))
         return KEPT_BY_COPY;
+    return is_precious && keep_by_link(file, kept) ? KEPT_BY_LINK : NOT_KEPT;
+}
+
+static enum kept keep_precious(const struct endangered *file, char kept[AUDIT_PATH_MAX])
+{
+    char place[AUDIT_PATH_MAX];
+    for (int i = 0; i < 2 && find_precious_place(file, place); i++) {
+        enum kept outcome = keep_in(file, place, true, kept);
+        if (outcome != NOT_KEPT || exists(place)) /* the reader removes the folder if it is empty */
+            return outcome;
     }
-    bool is_lost =
-        file->kind != AUDIT_UPDATE && !is_claimed(claim); /* or another process was first */
-    if (is_lost && is_precious(file) && keep_by_link(file, kept))
-        return KEPT_BY_LINK;
+    return keep_in(file, file->folder, true, kept);
+}
+
+enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
+{
+    char copied[AUDIT_PATH_MAX];
+    bool is_precious = check_precious(file);
+    if (!destroys_contents(file) ||
+        (!is_precious && (!file->header->keeps_for_undo || is_new(file))))
+        return NOT_KEPT;
+    name_mark(file, "copied", file->header->period_ns, copied);
+    if (file->kind != AUDIT_REMOVE && exists(copied))
+        return NOT_KEPT;
+    enum kept outcome =
+        is_precious ? keep_precious(file, kept) : keep_in(file, file->folder, false, kept);
+    if (outcome == KEPT_BY_COPY)
+        make_mark(copied);
+    if (outcome != NOT_KEPT)
+        return outcome;
     *kept = '\0';
+    bool is_lost = file->kind != AUDIT_UPDATE && !exists(copied); /* or another process was first */
     return is_lost && is_result(file) ? RESULT_NOT_KEPT : NOT_KEPT;
 }
 

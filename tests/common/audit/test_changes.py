@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 from daemon import BUILD
-from waiting import DEADLINE
+from waiting import DEADLINE, wait_for_file_clock
 
 sys.path.insert(0, str(BUILD / "python"))
 
@@ -88,6 +88,22 @@ def test_a_result_is_linked_if_no_copy_fits_and_stays_if_nothing_can_keep_it(jou
         assert [each.change.path for each in calls if each.is_refused] == [os.path.abspath("b")]
     assert [path.read_text() for path in Path(".after-savepoint").iterdir()] == ["a" * 200_000]
     assert (Path("a").read_text(), Path("b").read_text()) == ("new\n", "b" * 200_000)
+
+
+def test_a_precious_file_stays_so_after_an_append(journal):
+    journal.configure(Keeping(False, 0, os.stat("a").st_ctime_ns))
+    wait_for_file_clock()
+    run(journal, "sh", "-c", "printf er >> a; rm a")
+    assert kept_contents(journal) == ["older"]
+
+
+def test_a_link_keeps_nothing_if_the_call_has_failed_and_the_file_then_changes(journal):
+    journal.configure(RESULTS)
+    program = "import os\nos.mkdir('b')\ntry: os.rename('b', 'a')\nexcept OSError: open('a', 'w').write('x')"
+    run(journal, sys.executable, "-c", program)
+    with journal.drain() as calls:
+        kept = [each.kept for each in calls if each.kept and not each.keeps_nothing()]
+    assert [Path(path).read_text() for path in kept] == ["old"]
 
 
 def test_no_record_is_lost_while_the_journal_is_replaced(journal):

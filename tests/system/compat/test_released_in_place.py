@@ -71,7 +71,8 @@ def test_folders_links_modes_and_databases_return_to_the_savepoint(daemon):
     assert os.listdir(folder / "inbox") == ["5"]
     notebook = Notebook(daemon.start(), "moves/a.ipynb", create=False)
     notices = notebook.shown(notebook.run("%reitos continue"))
-    assert "Files returned to the savepoint" in notices and "NOT returned" not in notices
+    assert "Files returned to the savepoint" in notices and notices.count("NOT returned") == 1
+    assert "any that native code or a child process changed" in notices  # those releases did not observe it
     seen = [(6 - i, f"target-{i}", 0o750, f"tool {i}", str(i - 1)) for i in range(6)]
     assert notebook.text("print(seen)") == str(seen)
     assert [(folder / f"done-{i}/batch/item").read_text() for i in range(6)] == [f"item {i}" for i in range(6)]

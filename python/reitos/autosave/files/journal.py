@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from reitos.autosave.files import events, kept_copies
 from reitos.autosave.files.events import Change
-from reitos.autosave.files.nodes import LINK, Node, node_of
+from reitos.autosave.files.nodes import LINK, Node, node_at, node_of
 from reitos.state.common import file_prefix, mark
 from reitos.state.common.event import Event
 
@@ -61,6 +61,11 @@ class Observed(NamedTuple):
     is_refused: bool = False  # the call has failed, because of mark() or because a result cannot be kept
     truncates: bool = False  # otherwise a write may have changed nothing
     changed_ns: int = 0  # the status time of `was`
+
+    def keeps_nothing(self) -> bool:
+        """Returns whether `kept` is a link to a file that has stayed and changed, because the call has failed."""
+        node = node_at(self.kept) if self.kept else None
+        return node is not None and node != self.was and node == node_at(self.change.path)
 
 
 class Keeping(NamedTuple):
@@ -182,12 +187,15 @@ class Journal:
             file.write(POSITION.pack(HEADER_BYTES, os.getpid()) + self._pack_settings())
         os.replace(self._path + ".new", self._path)
 
-    def configure(self, keeping: Keeping) -> None:
-        """Starts a new period, in which each file is copied again before its first change."""
+    def configure(self, keeping: Keeping, forgets_results: bool = False) -> None:
+        """Starts a new period, in which each file is copied again before its first change.
+
+        forgets_results: so is a large result, because its copy has been dropped."""
         self.keeping = keeping
         self.open()
-        for claim in pathlib.Path(self.folder).glob("copied-*"):
-            claim.unlink()
+        for kind in "copied", "grown", *["result"] * forgets_results:  # the marks of keeping.c
+            for path in pathlib.Path(self.folder).glob(f"{kind}-[0-9]*"):
+                path.unlink()
         with open(self._path, "r+b", buffering=0) as file:
             os.pwrite(file.fileno(), self._pack_settings(), POSITION.size)
 

@@ -279,8 +279,10 @@ class LaterFiles:
         change, node, staged = observed.change, observed.was, observed.kept
         path = change.path
         self._make_space(change)
-        if node is None or not node.size or databases.main_file(path) != path:
+        if node is None or not node.size or observed.keeps_nothing():
             return observed
+        if databases.main_file(path) != path and os.path.exists(databases.main_file(path)):
+            return observed  # SQLite has taken the journal into its database
         is_precious = SUFFIX in os.path.dirname(staged)
         is_later = is_precious if is_of_crash else self.gaps.is_later(path, node, observed.changed_ns)
         if not is_later and not self.is_paused:

@@ -72,6 +72,7 @@ class Place:
 
 IGNORED = "ignored"  # a library's own file, or the guard of a deliberate crash
 UNOBSERVED = "argument"  # a program whose changes are unknown; up to 0.6, a path that any program was given
+NAMED = "named"  # the entry of such a Place, except in those older logs
 ROLES = IGNORED, UNOBSERVED, "contents", "listed"  # only logs up to 0.6 have the last two
 
 Record = Name | Original | Run | Place

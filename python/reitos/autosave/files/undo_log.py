@@ -398,7 +398,7 @@ class UndoLog:
         kind, path, keeps, _ = observed.change
         main_file = databases.main_file(path)
         if kind == events.PROGRAM:
-            self.note_place(path, UNOBSERVED)
+            self.note_place(path, UNOBSERVED, records.NAMED)
             return
         if main_file in self.changes.places[records.IGNORED]:
             return

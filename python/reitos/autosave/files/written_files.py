@@ -683,11 +683,10 @@ class WrittenFiles:
         if kind == events.WRITE and observed.is_childs and self._logs:
             self._children.add(observed.pid, path)
 
-    def _note_unobserved(self, program: str = "") -> None:
-        """Records that the changes of this program are unknown, or else those of some native code."""
-        if not program.startswith(READING_PROGRAMS):
-            self._paths.note_unknown()
-            self._for_each_log(UndoLog.note_place, program or str(message("some-native-code")), UNOBSERVED)
+    def _note_unobserved(self) -> None:
+        """Records that some changes of native code or a child process are unknown."""
+        self._paths.note_unknown()
+        self._for_each_log(UndoLog.note_place, "", UNOBSERVED)
 
     def _on_unobserved_write(self, path: str) -> None:
         """Takes a file that native code has opened in a process without the library, too late to keep it."""
@@ -941,7 +940,9 @@ class WrittenFiles:
         notices = rewind.notices()
         if continue_options.KEEP_FILES in continue_options.chosen():
             return notices
-        if programs := list(changes.places[UNOBSERVED]):
+        unnamed = message("some-native-code")
+        places = changes.places[UNOBSERVED].values()
+        if programs := sorted({place.path if place.entries else unnamed for place in places}):
             notices.append(message("program-not-observed", programs=abridged(programs)))
         deviations.files_may_differ |= bool(steps.obstacles or programs)
         return notices

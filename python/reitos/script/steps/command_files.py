@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import filecmp
 import os
 import shutil
 import time
@@ -53,7 +54,8 @@ def _take(observed: Observed) -> Kept | None:
     if observed.is_refused:
         report(message("change-refused", path=shown(path)))
     if was and os.path.exists(observed.kept) and is_followed(path) and node_at(path) != was:
-        kept = Kept(path, shutil.move(observed.kept, kept_copies.name_for(path)), was.inode, was.mtime_ns)
+        if not observed.keeps_nothing():
+            kept = Kept(path, shutil.move(observed.kept, kept_copies.name_for(path)), was.inode, was.mtime_ns)
     drop_precious(observed)
     return kept
 
@@ -61,6 +63,8 @@ def _take(observed: Observed) -> Kept | None:
 def _put_back(kept: Kept) -> None:
     """Keeps the inode, by which the run's undo log knows the file."""
     present = node_at(kept.path)
+    if present and present.size and not filecmp.cmp(kept.name, kept.path, shallow=False):
+        aside.copy(kept.path, kept_copies.name_for(kept.path))  # what the command's lines have written
     if present and present.inode == kept.inode:
         shutil.copy2(kept.name, kept.path)
         os.unlink(kept.name)
@@ -112,5 +116,7 @@ def settle(attempt: Attempt, run: dict[str, Any] | None = None, streams: Collect
             index["files"] = [each for each in files if each.mtime_ns <= started_ns]
             index[key] = attempt.started_ns, time.time_ns()
             job.write_json(path, index)
+        if run or calls:  # copies may have been dropped or put back
+            journal.configure(journal.keeping, forgets_results=True)
     if first := next((each for each in new if os.path.exists(each.name)), None):
         report(message("later-file-kept", path=shown(first.path), kept=shown(first.name)))
