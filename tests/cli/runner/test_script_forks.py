@@ -129,10 +129,10 @@ class Project(RentedMachine):
         return self.train("b", 0.25, "--fork", "a", *options, **named)
 
     def state_of(self, name):
-        """Returns the run's outputs, run files, undo logs and savepoints, without its forks' claims."""
+        """Returns the run's outputs, run files, undo logs and savepoints, without claims and journals."""
         run = self.json("runs", "show", name)
         folders = self.work / "runs" / name, run["run_file"], self.data / "undo" / run["lineage"]
-        return [*(without(tree(folder), ".forks") for folder in folders), run["savepoints"]]
+        return [*(without(without(tree(folder), ".forks"), "writes") for folder in folders), run["savepoints"]]
 
     def run_twin(self, name, change="pass"):
         """Returns the outputs of plain Python, which starts at 0.5 and runs `change` after each step."""

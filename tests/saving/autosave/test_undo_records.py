@@ -9,7 +9,7 @@ from reitos.autosave.files.nodes import Node
 
 node = Node("file", 0o644, "7 /", 3, 5)
 written = [records.Run(1), records.Original(node, "abc", "copy"), records.Name("/a\\udcff\\n", node, node),
-           records.Place("/", records.CONTENTS, ["a"]), records.Run(1, 2)]
+           records.Place("/", records.UNOBSERVED, ["a"]), records.Run(1, 2)]
 text = "".join(map(records.encode, written))
 whole = records.decode(text)
 assert [*whole.originals.values(), *whole.names.values(), *whole.runs.values()] == written[1:3] + written[4:]

@@ -232,6 +232,18 @@ def check_torch_files_are_not_shared_either():
     assert "several trials write" in run_with_best_file(lambda _: "best.pt", torch.save, torch.load)
 
 
+def check_torch_environment_has_pyarrow_whose_files_are_not_shared():
+    import pyarrow.parquet
+
+    def save(score, name):
+        pyarrow.parquet.write_table(pyarrow.table({"score": [score]}), name)
+
+    def load(name):
+        return pyarrow.parquet.read_table(name)["score"][0].as_py()
+
+    assert "several trials write" in run_with_best_file(lambda _: "best.parquet", save, load)
+
+
 def check_an_unknown_parameter_of_forks_is_named():
     def objective(trial):
         for epoch in range(3):

@@ -63,7 +63,7 @@ class Observed(NamedTuple):
     changed_ns: int = 0  # the status time of `was`
 
     def keeps_nothing(self) -> bool:
-        """Returns whether `kept` is a link to a file that has stayed and changed, because the call has failed."""
+        """Returns whether `kept` is a link to a file that has stayed and changed, as after a failed call."""
         node = node_at(self.kept) if self.kept else None
         return node is not None and node != self.was and node == node_at(self.change.path)
 

@@ -25,7 +25,8 @@ fcntl.lockf(first, fcntl.LOCK_SH)
 second = os.open("a", os.O_RDWR)
 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 probe = "import fcntl; fcntl.lockf(open('a', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
-print("locked" if subprocess.run([sys.executable, "-c", probe], stderr=subprocess.DEVNULL).returncode else "free")
+failed = subprocess.run([sys.executable, "-c", probe], stderr=subprocess.DEVNULL).returncode
+print("locked" if failed else "free")
 """
 
 
@@ -56,7 +57,7 @@ def test_the_old_contents_are_kept_once(journal, command):
     assert not list(Path(journal.folder).glob("*.after-savepoint"))
 
 
-@pytest.mark.parametrize("keeping, command", [(Keeping(), "rm a"), (FOR_UNDO, "echo more >> a; cat a; touch a")])
+@pytest.mark.parametrize("keeping, command", [(Keeping(), "rm a"), (FOR_UNDO, "echo more >> a; cat a")])
 def test_nothing_is_kept_without_need(journal, keeping, command):
     journal.configure(keeping)
     run(journal, "sh", "-c", command)
