@@ -82,6 +82,8 @@ class SavedFiles:
         name = self._changes.names.get(path)
         node = name.was if name else node_at(path)
         mode = node.mode if node and node.kind == FILE else 0o644
+        if node and (copy := self._find_database_copy(path)):
+            return Node(FILE, mode, size=os.path.getsize(copy), mtime_ns=node.mtime_ns)
         if path in self._open:
             _, size, _, mtime_ns = self._open[path]
             return Node(FILE, mode, size=size, mtime_ns=mtime_ns)
@@ -94,6 +96,13 @@ class SavedFiles:
         if name is None or name.was is None or name.was.kind != FILE:
             return None
         return self._changes.originals[name.was.inode]
+
+    def _find_database_copy(self, path: str) -> str | None:
+        """SQLite has made such a copy, so it has the saved rows, but not the saved bytes."""
+        original = self._find_original(path)
+        if original and original.is_database and original.copy and self._log:
+            return os.path.join(self._log, original.copy)
+        return None
 
     def _list_candidates(self, path: str) -> Iterator[str]:
         original = self._find_original(path)
@@ -110,6 +119,8 @@ class SavedFiles:
         now = node_at(candidate)
         if now is None or now.kind != FILE or now.size < saved.size:
             return False
+        if candidate == self._find_database_copy(path):
+            return True
         if path not in self._open and path not in self._outputs and saved.mtime_ns > self.time_ns:
             return False
         if (now.size, now.mtime_ns) == (saved.size, saved.mtime_ns):

@@ -129,6 +129,9 @@ class Session:
     def _repairing(self) -> Iterator[None]:
         """Puts back what the block really changes, before the restore opens those files."""
         folder = os.path.join(self._folder, "journal")
+        if os.path.exists(folder):  # a library that one of the user's modules imports has imported another
+            yield
+            return
         repairs.create(folder, self._folder, file_clock.barrier())
         recording = repairs.Recording(folder)
         try:
