@@ -396,9 +396,17 @@ def test_checkout_of_a_savepoint_leaves_the_cell_and_its_modes(nb):
     assert nb.value(observed) == "(1, True, torch.float32, False)"
 
 
-def test_workers_that_produce_other_batches_stop_the_cell(nb):
+def test_other_batches_do_not_stop_a_training(nb):
     nb.run(PLAIN + WORKERS.format(", worker_init_fn=lambda _: torch.seed()"))
     nb.run_until_killed(EPOCHS)
+    nb.run("%reitos continue")
+    assert nb.value("len(seen)") == "18"
+
+
+def test_workers_that_produce_other_batches_stop_the_cell(nb):
+    scoring = PLAIN.replace("optimizer.zero_grad(); loss.backward(); optimizer.step(); schedule.step()", "")
+    nb.run(scoring + WORKERS.format(", worker_init_fn=lambda _: torch.seed()"))
+    nb.run_until_killed(EPOCHS.replace("step(x, y)", "loss = model(x).sum().item(); step(x, y)"))
     stopped = nb.run("%reitos continue", "error")
     assert "no longer produce the same batch 1" in stopped.text and nb.value("len(seen)") == "8"
     nb.run("%env " + re.search(r"REITOS_CONTINUE=[\w-]+", stopped.of("error")[0]["content"]["evalue"])[0])

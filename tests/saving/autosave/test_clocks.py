@@ -191,6 +191,14 @@ def test_time_that_a_later_cell_has_set_stays(nb):
     assert nb.value("end, len(done)") == f"({before}, 8)"
 
 
+def test_rebuild_fails_if_its_set_up_skips_the_loop(nb):
+    nb.run("%env REITOS_CONTINUE=rebuild")
+    nb.run("while not os.path.exists('.cache/over'):\n    step()", "error")
+    (nb.folder / ".cache/over").mkdir(parents=True)
+    assert "another way than before" in nb.run("%reitos continue", "error").text
+    assert nb.value("len(done)") == "4"
+
+
 def test_savepoint_without_clocks_continues_with_a_notice(nb):
     (nb.folder / "cue-no-clocks").touch()
     nb.run(loop(ELAPSED, "ago(); start = time.time()"), "error")

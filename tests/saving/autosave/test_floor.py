@@ -23,6 +23,13 @@ import os
 class Handle:
     def __reduce__(self):
         return make, (os.getpid(),), {"is_broken": True}
+class Tally:
+    def __init__(self):
+        self.total, self.cache = 0, [1]
+    def __getstate__(self):
+        return {"total": self.total}
+    def __setstate__(self, state):
+        vars(self).update(state)
 def make(pid):
     raise RuntimeError("only the constructor can make one")
 """
@@ -98,6 +105,42 @@ PROGRAMS = {
             scores.append((fold, index, model.w.sum()))
         print("result", scores)
         """,
+    "slice of an endless source": """
+        def forever():
+            while True:
+                yield from batches()
+        model = Model()
+        for batch in itertools.islice(forever(), 12):
+            loss = model.step(batch)
+        print("result", model.w, model.steps)
+        """,
+    "passes in a generator": """
+        def passes():
+            epoch = 0
+            while epoch < 2:
+                for batch in itertools.chain.from_iterable(itertools.repeat([1, 2], 3)):
+                    yield batch
+                epoch += 1
+        model = Model()
+        for batch in passes():
+            loss = model.step(batch)
+        print("result", model.w, model.steps)
+        """,
+    "learned parts": """
+        class Statistics:
+            def __init__(self):
+                self.mean, self.var = 0.0, 1.0
+        class Env:
+            reset = step = render = print
+        env, model, tally = Env(), Model(), handles.Tally()
+        env.inner = Env()
+        env.inner.statistics = {"image": Statistics()}
+        for count in range(12):
+            env.inner.statistics["image"].mean += 1
+            tally.total += 1
+            loss = model.step(0)
+        print("result", model.w, env.inner.statistics["image"].mean, tally.total)
+        """,
     "missed validation": """
         model, SAVED = Model(), 99
         for turn in itertools.count():
@@ -168,13 +211,13 @@ def test_ways_that_raise_in_repeated_steps_are_left_at_once(cli):  # noqa: F811
     assert "step 1\n" not in second.out and results(second.out) == run_plainly(cli)
 
 
-@pytest.mark.parametrize("variable", ["loss", "output"], ids=["trains", "maps"])
+@pytest.mark.parametrize("variable", ["loss", "val_loss"], ids=["trains", "scores"])
 def test_ways_that_raise_later_do_not_block_the_command(cli, variable):  # noqa: F811
     kill_with_loadable_handle(cli, RAISES_LATER.format(variable, 12))
     cli(*RUN, rc=1)
-    assert ("same command starts from the beginning" in cli(*RUN, rc=1).err) == (variable == "output")
+    assert ("same command starts from the beginning" in cli(*RUN, rc=1).err) == (variable == "val_loss")
     last = cli(*RUN)
-    assert ("Starting from the beginning" in last.err) == (variable == "output")
+    assert ("Starting from the beginning" in last.err) == (variable == "val_loss")
     assert results(last.out) == run_plainly(cli)
 
 
@@ -194,8 +237,8 @@ def test_programs_own_error_costs_no_work(cli):  # noqa: F811
     assert last.out == "step 8\nstep 9\n" and "may differ" not in last.err
 
 
-@pytest.mark.parametrize("error", ["ConnectionError()", "RuntimeError('CUDA error: launch failure')"],
-                         ids=["network", "device"])
+@pytest.mark.parametrize("error", ["ConnectionError()", "RuntimeError('CUDA error: launch failure')",
+                                   "FileNotFoundError()"], ids=["network", "device", "file"])
 def test_outage_costs_no_work(cli, error):  # noqa: F811
     Path(cli.work, "handles.py").write_text("class Handle: pass")
     kill(cli, f"""
@@ -207,6 +250,40 @@ def test_outage_costs_no_work(cli, error):  # noqa: F811
         """, HEAD)
     for _ in range(3):
         assert cli(*RUN, rc=1).out.startswith("step 8\n")
+
+
+def test_exception_on_the_last_way_keeps_the_training(cli):  # noqa: F811
+    kill_training(cli, """
+        model = Model()
+        for count in range(14):
+            loss = model.step(0)
+            assert count < 12 or os.path.exists(".cache/repaired")
+        """)
+    for _ in range(3):
+        assert cli(*RUN, rc=1).out.startswith("step 8\n")
+    Path(cli.work, ".cache").mkdir(exist_ok=True)
+    Path(cli.work, ".cache/repaired").touch()
+    assert cli(*RUN).out.startswith("step 8\n")
+
+
+def test_worker_that_is_busy_once_is_no_feeder(cli):  # noqa: F811
+    cli.env["REITOS_TEST_BUSY_S"] = "3"
+    kill(cli, """
+        def serve(pipe):
+            for is_slow in iter(pipe.recv, None):
+                pipe.send(0)
+                if is_slow and not is_continued():
+                    multiprocessing.Event().wait(300)
+        model, (pipe, theirs) = Model(), multiprocessing.Pipe()
+        multiprocessing.Process(target=serve, args=[theirs], daemon=True).start()
+        for count in range(8):
+            loss = model.step()
+            if count <= 4:
+                pipe.send(count == 4); pipe.recv()
+            save_if(count == 2); save_if(count == 4, "b"); kill_if(count == 6)
+        """)
+    second = cli(*RUN)
+    assert second.out.startswith("step 4\n") and "order of samples" not in second.err, second.err
 
 
 def test_damage_stops_the_floor(cli):  # noqa: F811

@@ -62,6 +62,8 @@ RESULTS = {
              "its pipe to sort"),
     "unknown object": ("digest = hashlib.sha256()", "digest.update(b'row')", "digest (HASH)"),
     "consumer": (THREAD.format("items.get()"), "items.put(count)", "items (Queue)"),
+    "writer": ("done = queue.SimpleQueue()\n" + THREAD.format("done.put(items.get())"), "items.put(count)",
+               "items (Queue)"),
 }
 # name -> (set-up, step, result)
 EXACT = {

@@ -137,10 +137,15 @@ class Protection:
         elif self._gap_topics and self._is_script and is_enabled():
             self.warnings.show("savepoint-after-all", message("savepoint-after-all"))  # it has no status bar
 
+    def _find_lasting_reason(self) -> str:
+        """Returns why this attempt was rebuilt, unless that was for the feeders of its savepoint alone."""
+        why = self._rebuilding.reason
+        return "" if has_code(why, {"feeders-unsaved"}) else why
+
     def _review_way(self) -> None:
         """Makes the verdict say that the run would be rebuilt, for as long as its savepoints have gaps."""
         execution = self._execution
-        gaps, why = execution.gaps, self._rebuilding.reason
+        gaps, why = execution.gaps, self._find_lasting_reason()
         if gaps:
             why = why if ways.is_floor(why) else ways.describe_need(gaps)
             if len(gaps.names) > 1 and not ways.is_floor(why):
@@ -159,7 +164,7 @@ class Protection:
 
     def _is_rehearsed(self) -> bool:
         """Returns False if a rehearsal, which restores, could not change the way that the run would take."""
-        return not self._had_gaps and code_of(self._rebuilding.reason) not in DISTRUST_CODES
+        return not self._had_gaps and code_of(self._find_lasting_reason()) not in DISTRUST_CODES
 
     def on_attempt(self) -> None:
         """Call it after anything that may have found an obstacle."""

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ast
 import collections
+import re
 
 STEP_RESULTS = 4, 5  # of an environment of Gym and of Gymnasium
+STATISTIC = re.compile(r"avg|average|loss|accuracy|score|elapsed|remaining")  # a running one is not learned
 
 
 def _factors(expression: ast.expr) -> set[str]:
@@ -31,6 +33,8 @@ def is_shown_by(loop: ast.stmt) -> bool:
             case ast.Assign([target], value) | ast.AugAssign(target, _, value):
                 name, factors = ast.unparse(target), _factors(value)
                 descends = bool(factors) and isinstance(getattr(node, "op", None), ast.Sub)
+                if STATISTIC.search(name):
+                    continue
                 if assigned[name] == 1 and (descends or name in factors):  # otherwise each item sets it first
                     return True
     return False

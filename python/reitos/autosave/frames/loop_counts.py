@@ -23,7 +23,7 @@ from reitos.autosave.frames.call_stack import Level
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import DICT, MRO, class_name, is_a, lookup
 from reitos.state.frames import frame_reader
-from reitos.state.objects import attributes, generators, pool_results
+from reitos.state.objects import attributes, generators, itertools_objects, pool_results
 
 Counts = list[dict[str, list[int]]]  # for each frame, by the keys of list_iterators()
 
@@ -57,12 +57,17 @@ def _is_iterator(value: object) -> bool:
 
 
 @functools.lru_cache(256)
-def _list_increased(code: types.CodeType) -> list[str]:
-    """Returns the variables and attributes that a function adds to."""
+def _list_nodes(code: types.CodeType) -> list[ast.AST]:
+    """Returns a function's loops and its augmented assignments, from the outermost."""
     try:
         nodes = ast.walk(frame_reader.source_of(code)[0].node)
     except NotResumable:  # it has no source
         return []
+    return [node for node in nodes if isinstance(node, (ast.For, ast.While, ast.AugAssign))]
+
+
+def _list_increased(nodes: list[ast.AST]) -> list[str]:
+    """Returns the variables and attributes that these statements add to."""
     targets = [node.target for node in nodes if isinstance(node, ast.AugAssign) and type(node.op) is ast.Add]
     return [getattr(target, "attr", getattr(target, "id", "")) for target in targets]
 
@@ -75,6 +80,12 @@ def count(iterator: Any, depth: int = DEPTH_MAX) -> list[int]:
     """Returns the iterator's own count, or else those of its loops, its counters and its inner iterators."""
     if (number := count_items(iterator)) is not None:
         return [number] if abs(number) < NUMBER_MAX else []
+    if type(iterator) is itertools.islice:  # its source may be endless, or shared with other slices
+        fields = itertools_objects.read_fields(iterator)
+        if 0 <= fields["stop"] < NUMBER_MAX:
+            return [fields["taken"] - fields["stop"]]  # a restore may replace it by one over the rest
+    if type(iterator) is itertools.repeat:  # which counts the passes of a chain
+        return [-operator.length_hint(iterator)]
     loops: list[object] = []
     functions: list[object]
     if type(iterator) is types.GeneratorType:
@@ -86,10 +97,14 @@ def count(iterator: Any, depth: int = DEPTH_MAX) -> list[int]:
     else:
         held = attributes.instance_dict(iterator)
         functions = [DICT(base).get("__next__") for base in MRO(type(iterator))]
-    names = [name for each in functions if type(each) is types.FunctionType
-             for name in _list_increased(each.__code__)]
+    nodes = [node for each in functions if type(each) is types.FunctionType
+             for node in _list_nodes(each.__code__)]
+    names = _list_increased(nodes)
     counters = [value for value in map(held.get, names) if type(value) is int and abs(value) < NUMBER_MAX]
     inner = held.values() if held or loops else gc.get_referents(iterator)
+    outermost = next((node for node in nodes if not isinstance(node, ast.AugAssign)), None)
+    if isinstance(outermost, ast.While):  # the loops in it start again with each of its iterations
+        return counters[:1] + _count_parts([*loops, *inner], depth)
     return _count_parts(loops, depth) + counters[:1] + _count_parts(inner, depth)
 
 

@@ -22,11 +22,14 @@ import functools
 import itertools
 import math
 import re
+import sys
+import types
 from typing import Any, NamedTuple
 
 from reitos.autosave.frames import progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.common.reflection import is_a, lookup
+from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import Body, walk_scope
 from reitos.state.objects import attributes, built_in, scalars
@@ -177,15 +180,41 @@ def find(levels: list[Level], chosen: str) -> dict[str, Any] | None:
     return None
 
 
+def _list_values(level: Level, loop: ast.stmt) -> list[Any]:
+    """Returns the values of the variables that a loop names, and those of their attributes that it names."""
+    values: list[Any] = []
+    for node in ast.walk(loop):
+        match node:
+            case ast.Name(id=name):
+                values.append(frame_reader.value_of(level.frame, name))
+            case ast.Attribute(value=ast.Name(id=variable), attr=name):
+                holder = frame_reader.value_of(level.frame, variable)
+                values += _look_up(holder, Candidate(name, variable)), lookup(type(holder), name)
+    return values
+
+
 def is_computed_in(level: Level, loop: ast.stmt) -> bool:
-    """Returns whether one of the level's running loops has a training's loss of its own."""
+    """Returns whether one of the level's running loops has a training's loss of its own.
+
+    It is asked only while no optimizer of PyTorch has been seen to step. A loop that scores its items has a
+    loss too, so a name does not suffice if the loop uses PyTorch.
+    """
     if _is_evaluating(level) or "predict" in level.frame.f_code.co_name:
         return False
     if level.definition and built_in.inherited(built_in.trainer_losses,
                                                type(frame_reader.value_of(level.frame, "self"))):
         return True
     words = set(re.findall(r"\w+", ast.unparse(loop)))
-    return "backward" in words or any(each.name in words for each in _candidates(level.map.body))
+    values = _list_values(level, loop)
+    called = [each.__code__ for each in values
+              if type(each) is types.FunctionType and is_own_module(each.__module__)]
+    if "backward" in words or any("backward" in code.co_names for code in called):
+        return True
+    if nn := sys.modules.get("torch.nn"):
+        has_model = any(is_a(each, nn.Module) for each in values)
+        if not sys.modules["torch"].is_grad_enabled() or (has_model and "grad" not in words):
+            return False
+    return any(each.name in words and each.rank != len(BEST_FIRST) for each in _candidates(level.map.body))
 
 
 def _is_left_by_one_loop(body: Body, variable: str) -> bool:

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 ORDINARY, PASSING, RELAYED = "ordinary", "passing", "relayed"  # the values of `failure` in a run's status
 CHAIN_MAX = 20
 KILLED_WORKER = "is killed by signal: Killed"
-DISK_ERRORS = errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE
 PASSING_TYPES = {"DistBackendError", "DistNetworkError", "DistStoreError", "RendezvousConnectionError",
                  "ProcessExitedException", "BrokenProcessPool", "TerminatedWorkerError", "WorkerLostError"}
 RELAYING_TYPES = {"ProcessRaisedException", "ChildFailedError", "CalledProcessError", "SystemExit"}
@@ -73,8 +72,11 @@ def classify(error: BaseException) -> str:
 
 
 def is_external(error: BaseException) -> bool:
-    """Returns whether the cause may lie outside this process: in a child, a device, the network or a disk."""
+    """Returns whether the cause may lie outside this process: in a child, a device, a file or a package.
+
+    A closed descriptor lies within it.
+    """
     if classify(error) != ORDINARY:
         return True
-    return any(isinstance(each, ConnectionError | TimeoutError) or type(each).__name__ == "gaierror"
-               or getattr(each, "errno", None) in DISK_ERRORS for each in _chain(error))
+    return any(isinstance(each, OSError | ImportError) and getattr(each, "errno", None) != errno.EBADF
+               for each in _chain(error))

@@ -8,6 +8,7 @@ launcher's store, and the others follow.
 
 A way has also failed if the run raises an exception before its next savepoint. The run file records that, until
 the next savepoint or an edit. If the first attempt had passed that step, the program is replaced at once.
+Only then does an exception count against a training's last way, since it may be the program's own bug.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
@@ -99,6 +100,7 @@ class Fallback:
         self._earlier = Failures()  # `failures`, also after forget()
         self._stored: dict[str, Any] = {}  # as Failures.failed, from earlier commands
         self._has_raised = False  # the present way has failed after its load
+        self._trains = False  # the chosen savepoint's loop does
         keeper.files.rewinding.subscribe(self.finish)
         keeper.files.rewinding.subscribe(file.confirm_kept)
 
@@ -155,6 +157,7 @@ class Fallback:
         """Returns why to rebuild the savepoint, or an empty string to restore it. All ranks must call it."""
         ladder = self._list_ways(found, gather)
         self._ways, self._reason = ladder
+        self._trains = found.trains
         if self._is_watching and self.origin:
             self._prepare(message("load-crashed"))
         return ladder.rebuilds_because
@@ -317,12 +320,13 @@ class Fallback:
             self._stored = {}
             self._update(failed_ways=None, own_error=None)
 
-    def on_error(self, error: str, has_progressed: bool, is_external: bool) -> str:
+    def on_error(self, error: str, has_progressed: bool, is_external: bool, is_repeating: bool) -> str:
         """Holds an exception against the present way. Returns why no way is left, if so.
 
         The attempt that has taken the savepoint may have raised the same kind of exception. That is the
         program's own if that attempt ran from the first line, and never a reason to start over. Nor is one
         that `is_external`. Restoring only moves behind rebuilding at first, since that may not load at all.
+        `is_repeating` says that the first attempt had passed this step.
         """
         if self._meeting and LOST_RANK.search(error):
             return ""
@@ -340,10 +344,13 @@ class Fallback:
         own = self._file.record.get("own_error", {})
         if own.get("kind") == kind and not (own["had_continued"] and self._ways[1:]):
             return ""
-        self._has_raised = True
         if losses.code_of(self._reason) == "restoring-raised":
             self._stored[RESTORE] = to_record(self._reason)
             self._ways = [self._ways[0], *(way for way in self._ways[1:] if way != RESTORE)]
+        if self._trains and not self._ways[1:] and not is_repeating:
+            report(message("training-kept", start_over=self._file.start_over))
+            return ""
+        self._has_raised = True
         self._store_failure(why)
         return "" if self._ways[1:] else why
 

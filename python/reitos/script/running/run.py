@@ -586,7 +586,8 @@ class Run:
         """Decides whether the way in which the run has continued is to blame. It may replace the process."""
         if self.error and not self._keeper.is_forked and not is_out_of_memory(error):
             has_progressed = cell.execution.has_progressed or bool(cell.applied_changes)
-            if why := self.fallback.on_error(self.error, has_progressed, failures.is_external(error)):
+            if why := self.fallback.on_error(self.error, has_progressed, failures.is_external(error),
+                                             cell.witness.is_repeating):
                 cell.protection.on_failed_continuation(message("no-way-left", why=why))
         cell.witness.on_error(error)
 

@@ -18,11 +18,13 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state
+from reitos.analysis.names import ATTRIBUTE_LOADS, instructions
 from reitos.state.common.reflection import is_a
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
 from reitos.state.common.user_code import is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import by_attributes, findings, gaps, parts, placeholders, round_trip, service_threads
+from reitos.state.objects.attributes import snapshot
 from reitos.state.objects.findings import Gap, Kind
 from reitos.state.objects.reachable import Reachable
 
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
 
 SHARED = queue.Queue, threading.Semaphore, threading.Event
 FILLING = {"put", "put_nowait"}
+EMPTYING = {"get", "get_nowait"}
 VISITS_MAX = 50_000  # objects, from all threads together
 FAILED = "unfinished work of a background thread returns as failed"
 NEW = vars(copyreg)["__newobj__"]
@@ -63,13 +66,28 @@ def _frames_of_other_threads() -> dict[int, types.FrameType]:
     return running
 
 
+def _find_receivers(frame: types.FrameType, methods: set[str]) -> set[int]:
+    """Returns the id() of the objects on which the frame's code calls these, as in `self.queue.put(item)`."""
+    variables = frame.f_globals | frame_reader.read_variables(frame)
+    found, value = set(), None
+    for operation, argument in instructions(frame.f_code):
+        if operation not in ATTRIBUTE_LOADS:
+            value = variables.get(str(argument))
+        elif argument in methods:
+            found.add(id(value))
+        else:
+            value = snapshot(value).get(str(argument))
+    return found
+
+
 class Threads:
     """What the other threads can reach now. The kernel's own do not count, nor those that start again."""
 
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._reachable = Reachable(namespace, VISITS_MAX)
         self._users: set[str] = set()  # the names of those that run the user's code
-        self._producers: set[str] = set()  # those whose code, outside the standard library, fills a queue
+        self._producers: set[str] = set()  # those whose code, outside the standard library, only fills queues
+        self._filled: set[int] = set()  # by id(): the queues that a thread is seen to fill, and not to empty
         running = _frames_of_other_threads()
         for thread in threading.enumerate():
             if service_threads.returns_with_owner(thread):
@@ -86,13 +104,19 @@ class Threads:
         elif any(module.partition(".")[0] in service_threads.KERNEL_PACKAGES
                  for module in (*outermost, type(thread).__module__)):
             return
+        names: set[str] = set()
         for frame, module in zip(frames, modules, strict=True):
             is_standard = module.partition(".")[0] in sys.stdlib_module_names and not is_own_module(module)
-            if not is_standard and not FILLING.isdisjoint(frame.f_code.co_names):
-                self._producers.add(thread.name)
+            if not is_standard:
+                names.update(frame.f_code.co_names)
+                if FILLING.intersection(frame.f_code.co_names):
+                    self._filled |= _find_receivers(frame, FILLING) - _find_receivers(frame, EMPTYING)
             self._reachable.add_code(frame.f_code, frame.f_globals, thread.name)
             for value in frame_reader.read_variables(frame).values():
                 self._reachable.add(value, thread.name)
+        may_be_writer = thread.name in self._users and names & EMPTYING  # its put() may be that of a database
+        if names & FILLING and not may_be_writer:
+            self._producers.add(thread.name)
 
     def using(self, v: object) -> str | None:
         """Returns the name of a thread that can reach `v`."""
@@ -104,9 +128,9 @@ class Threads:
     def runs_users_code(self, name: str) -> bool:
         return name in self._users
 
-    def find_kind(self, name: str) -> Kind:
+    def find_kind(self, v: object, name: str) -> Kind:
         """Returns the kind of a queue that this thread serves. A library's consumer is taken for a sender."""
-        if name in self._producers:
+        if id(v) in self._filled or name in self._producers:
             return Kind.FEEDER
         return Kind.RESULTS if name in self._users else Kind.RENEWABLE
 
@@ -177,7 +201,7 @@ def _report_shared(save: Handlers, v: object) -> How | None:
     if is_a(v, threading.Event):  # most only tell their thread to stop
         gap.only_through = ("wait",)
     elif not is_a(v, threading.Semaphore):
-        gap.kind = save.threads.find_kind(thread)
+        gap.kind = save.threads.find_kind(v, thread)
     findings.report_gap(str(save.variable), gap)
     if gap.kind is Kind.FEEDER and placeholders.keeps_gaps:
         return AS_REDUCE, (gaps.gap, (str(save.variable), why, gaps.name_class(v)))

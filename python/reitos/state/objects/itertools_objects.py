@@ -41,7 +41,7 @@ def _words(address: int, count: int) -> list[int]:
     return list((ctypes.c_ssize_t * count).from_address(address))
 
 
-def _fields(iterator: object) -> dict[str, Any]:
+def read_fields(iterator: object) -> dict[str, Any]:
     kind = type(iterator)
     names = LAYOUTS[kind.__name__].split()
     referents = {0: None, **{id(value): value for value in gc.get_referents(iterator)}}
@@ -62,7 +62,7 @@ def _fields(iterator: object) -> dict[str, Any]:
 
 
 def reduce(iterator: object) -> Reduced:
-    kind, fields = type(iterator), _fields(iterator)
+    kind, fields = type(iterator), read_fields(iterator)
     if fields.get("stopped"):
         return EXHAUSTED
     if "indices" in fields:

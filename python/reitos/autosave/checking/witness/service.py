@@ -109,6 +109,11 @@ class Witnessing:
         self._output = output
         verifier.start(is_expected, has_changes, running)
 
+    @property
+    def is_repeating(self) -> bool:
+        """Whether the cell has yet to come as far as its first attempt."""
+        return self._verifier is not None and self._verifier.is_active
+
     def on_error(self, error: BaseException) -> None:
         """Call it before close() if an exception has ended the cell."""
         if self._verifier is not None:

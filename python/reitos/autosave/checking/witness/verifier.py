@@ -194,7 +194,7 @@ class Verifier:
         self._origin: float | None = None  # when the savepoint would have been, to judge by the first step
         self._is_busy = False
         self._is_polled = False
-        self._is_active = False
+        self.is_active = False
 
     def _read(self) -> str:
         try:
@@ -219,7 +219,7 @@ class Verifier:
             yield from (text.decode(errors="replace") for text in modules.known_texts(name)[-1:])
 
     def _guarded(self, action: Callable[[], None]) -> None:
-        if self._is_busy or not self._is_active:
+        if self._is_busy or not self.is_active:
             return
         self._is_busy = True
         try:
@@ -252,7 +252,7 @@ class Verifier:
         if not self._follower.start(routes, running):
             self._publish(_without_comparison())
             return
-        self._is_active = self._schedule.is_held = True
+        self.is_active = self._schedule.is_held = True
         self._started = time.monotonic()
         self._extend_deadline(0, 1 if has_changes else FIRST_STEP_INTERVALS)
         self._publish(Verification(PENDING, message("witness-pending")), is_shown=False)
@@ -265,7 +265,7 @@ class Verifier:
         self._deadline = time.monotonic() + SLOWDOWN * (self._waiting[0].seconds - seconds) + patience
 
     def _on_timer(self) -> None:
-        if not self._is_active:
+        if not self.is_active:
             return
         self._context.host.timer.call_later(POLL_S, self._on_timer)
         watcher.prevent_spinning()
@@ -284,12 +284,12 @@ class Verifier:
             self._guarded(self.finish)
 
     def _end(self) -> None:
-        self._is_active = self._schedule.is_held = False
+        self.is_active = self._schedule.is_held = False
         self._follower.stop()
 
     def finish(self, is_quiet: bool = False) -> None:
         """Ends the comparison with the result so far. If `is_quiet`, having no result gets no notice."""
-        if not self._is_active or os.getpid() != self._pid:
+        if not self.is_active or os.getpid() != self._pid:
             return
         self._end()
         if self._comparison.first_difference:
@@ -302,7 +302,7 @@ class Verifier:
 
     def on_error(self, error: BaseException) -> None:
         """Reports an exception that ends the cell before it has come as far as the first attempt."""
-        if not self._is_active or os.getpid() != self._pid or not isinstance(error, Exception):
+        if not self.is_active or os.getpid() != self._pid or not isinstance(error, Exception):
             return
         self._end()
         self._publish(_result_of_error(error, self._count_steps()))

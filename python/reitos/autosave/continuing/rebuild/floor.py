@@ -1,11 +1,13 @@
 """The floor: loads only what a hand-written checkpoint has, and leaves the rest as the set-up made it.
 
 | The fresh value                                                  | Gets                                   |
-| An iterator, loader, queue, environment or progress bar          | Nothing (floor_route.py advances some) |
+| An iterator, loader, queue, environment or progress bar          | Only the learned parts that it holds   |
 | Numbers, records, arrays, weights, optimizers, random generators | The saved value                        |
 | Another object with attributes                                   | These, by the same rules               |
 | A model or a writer that cannot be filled in place               | A copy of the saved one                |
 | Any other object                                                 | Nothing, and is named                  |
+
+floor_route.py advances the iterators. One that has an optimizer is a trainer, and counts as another object.
 
 What fails to pair or load stays fresh too, and is named. Only a weight or an optimizer fails the way, with a
 Mismatch: a run must never go on from its old position without what it has learned.
@@ -20,7 +22,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from reitos.autosave import NotResumable
-from reitos.autosave.walk.graph import ATOMS, Gap, Make, Node, SavedState, children_of, is_made
+from reitos.autosave.walk import protocols
+from reitos.autosave.walk.arrays import Memories
+from reitos.autosave.walk.graph import ATOMS, Call, Gap, Make, Node, SavedState, children_of, is_made
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing, Path
 from reitos.autosave.walk.pairs import Attributes, Mismatch, Pair, Refilled
@@ -30,6 +34,7 @@ from reitos.state.common.reach import Traversal
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT, is_a, lookup
 from reitos.state.common.restored import abridged
+from reitos.state.objects import attributes, reducers
 from reitos.wording.messages import message
 
 # Each entry lists the attributes by which a kind of class is known.
@@ -37,6 +42,7 @@ SOURCES = ("__iter__ multiprocessing_context", "__iter__ set_epoch dataset", "pu
 DISPLAYS = "__iter__ set_description", "is_started refresh", "set_live"  # which the set-up has started
 FRESH = *SOURCES, *DISPLAYS, "__next__"
 LEARNERS = "state_dict", "predict", "getrandbits", "random_raw"  # their own __setstate__() is trusted
+TRAINED = "state_dict forward", "state_dict step", "state_dict update"  # unlike a sampler with a state_dict()
 REPLACED = *LEARNERS, "close"
 DATA = {*ATOMS, list, dict, set, frozenset}
 LEARNED_TAGS = "tensor", "storage", "optimizer"
@@ -53,7 +59,24 @@ def _is(value: object, entries: tuple[str, ...]) -> bool:
 
 
 def _stays_fresh(value: object) -> bool:
-    return _is(value, FRESH) and not is_a(value, io.IOBase)
+    if not _is(value, FRESH) or is_a(value, io.IOBase):
+        return False
+    return not any(_is(part, ("zero_grad add_param_group",)) for part in attributes.snapshot(value).values())
+
+
+def _find_fields(saved: Call, live: object) -> dict[str, Any] | None:
+    """Returns the attributes in a reducer's state and beside it, or None if that state is something else."""
+    state, setter = saved.state, saved.setter
+    beside: dict[str, Any] = {}
+    while any(setter is wrapper for wrapper in (*protocols.STATE_WRAPPERS, reducers.set_and_put_back)):
+        state, setter, added, *_ = state
+        if type(added) is dict:
+            beside = added | beside
+    if state is None:
+        return beside
+    if type(state) is not dict or (state and state.keys().isdisjoint(attributes.snapshot(live))):
+        return None
+    return state | beside
 
 
 def _name_own(paths: list[Path]) -> str:
@@ -66,22 +89,46 @@ class FloorPairing(Pairing):
     def __init__(self, saved: SavedState) -> None:
         super().__init__(saved)
         self.sources: list[Path] = []  # of the loaders, queues and environments
+        self.fresh: list[Any] = []  # the saved objects whose partners are not written
+        self.left_out: set[int] = set()  # by id(): those of them that the user is told of
+        self.weights = set(map(id, saved.parameters))
+        self._searched: set[int] = set()  # by id(): the parts of `fresh`
+
+    def _hold_learned(self, *root: Any) -> None:
+        """Has the models, optimizers and running statistics paired that lie in an object which stays fresh."""
+        memories = Memories(self.saved.owners)  # of its own, because the arrays on the way are not loaded
+        pending = [root]
+        for saved, live, path in pending:
+            if live is ABSENT or id(saved) in self._searched or id(saved) in self._seen:
+                continue
+            self._searched.add(id(saved))
+            has_statistics = {"mean", "var"} <= attributes.snapshot(live).keys()
+            if not _stays_fresh(live) and (id(saved) in self.weights or _is(live, TRAINED) or has_statistics):
+                self._hold(saved, live, path)
+            elif pair := protocols.match(saved, live, memories, True):
+                pending += [(part, partner, Path(path, step, True)) for step, part, partner in pair.parts()]
 
     def _visit(self, saved: Any, live: Any, path: Path) -> None:
         if id(saved) in self.pairs or id(saved) in self.saved.named:
             return
-        if _stays_fresh(live):
-            self.pairs[id(saved)] = Pair(saved, live)
-            self.sources += [path] * _is(live, SOURCES)
-            return
         try:
+            if _stays_fresh(live):
+                self.pairs[id(saved)] = Pair(saved, live)
+                self.fresh.append(saved)
+                self.sources += [path] * _is(live, SOURCES)
+                self._hold_learned(saved, live, path)
+                return
             super()._visit(saved, live, path)
         except Mismatch:
             raise
-        except Exception:  # noqa: BLE001 - it has no partner then, and FloorLoader decides
+        except Exception:  # noqa: BLE001 - it or a part has no partner then, and FloorLoader decides
             return
         if type(self.pairs.get(id(saved))) is Refilled and not _is(live, LEARNERS):
-            self.pairs[id(saved)] = Attributes(saved, live, saved.state if type(saved.state) is dict else {})
+            fields = _find_fields(saved, live)
+            self.pairs[id(saved)] = Attributes(saved, live, fields or {})
+            if fields is None:
+                self.fresh.append(saved)
+                self.left_out.add(id(saved))
 
     def list_paths(self, keys: set[int]) -> list[Path]:
         """Returns a path for each of the saved objects with these id()."""
@@ -93,12 +140,17 @@ class FloorLoader(Loader):
         assert isinstance(pairing, FloorPairing)
         super().__init__(pairing, namespace)
         self._walk = pairing
-        self._left_out: set[int] = set()  # by id(): the saved objects in whose place the fresh ones stay
+        self._left_out = pairing.left_out  # by id(): the saved objects in whose place the fresh ones stay
         self._broken: set[int] = set()  # likewise: those that may be half built
-        self._weights = set(map(id, pairing.saved.parameters))
+        self._weights = pairing.weights
 
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
+        for saved in self._walk.fresh:
+            if any(is_made(part, "optimizer") for part in self._list_unpaired(saved)):
+                raise Mismatch(message("floor-lacks-object"))
+            if self._holds_weights(saved):  # no optimizer has them, so they may be those of a frozen encoder
+                self._left_out.add(id(saved))
         with super().loading():
             yield
         if self._weights and self._weights.isdisjoint(self._loaded):
@@ -114,13 +166,16 @@ class FloorLoader(Loader):
         if names := _name_own(self._walk.list_paths(self._left_out)):
             deviations.report(message("objects-left-fresh", names=names))
 
-    def _holds_weights(self, saved: Any) -> bool:
-        """Returns whether a weight or an optimizer without a partner would be lost with this object."""
+    def _list_unpaired(self, saved: Any) -> Iterator[Any]:
         def parts_of(value: object) -> Iterable[object]:
             return [part for part in children_of(value) if id(part) not in self._pairing.pairs]
 
-        parts = Traversal(parts_of).visit(saved)
-        return any(id(part) in self._weights or is_made(part, "optimizer") for part in parts)
+        return Traversal(parts_of).visit(saved)
+
+    def _holds_weights(self, saved: Any) -> bool:
+        """Returns whether a weight or an optimizer without a partner would be lost with this object."""
+        return any(id(part) in self._weights or is_made(part, "optimizer")
+                   for part in self._list_unpaired(saved))
 
     def _may_replace(self, saved: Any, fresh: Any) -> bool:
         if _stays_fresh(fresh):

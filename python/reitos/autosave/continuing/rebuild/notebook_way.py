@@ -67,7 +67,7 @@ def review_error(cell: RunningCell, error: BaseException | None) -> None:
         return
     if not cell.rebuilding.reason:
         note_failure(cell, message("restoring-raised", error=text_of(error)))
-    elif not isinstance(error, ConnectionError | TimeoutError):  # the floor would only cost exactness
+    elif not isinstance(error, OSError | ImportError):  # the floor would only cost exactness
         note_failure(cell, message("rebuilt-run-raised", error=text_of(error)))
 
 

@@ -94,6 +94,13 @@ def _is_result(path: str) -> bool:
     return os.path.isfile(path) and not is_incidental(path) and not NOT_RESULTS.search(path)
 
 
+def list_outputs_of(pids: list[int]) -> list[str]:
+    """Returns the files that these workers are writing, and that fresh ones would start again."""
+    theirs = {entry for pid in pids for entry in _read_descriptors(pid).values()}
+    own = set(_read_descriptors(os.getpid()).values())
+    return sorted(shown(path) for path, is_writable in theirs - own if is_writable and _is_result(path))
+
+
 def list_fed_programs() -> Iterator[str]:
     """Yields a description of each child that has taken this process's output through a pipe.
 

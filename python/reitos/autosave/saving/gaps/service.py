@@ -44,6 +44,7 @@ UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 NAMES_MAX = 20
+WORKER_FAILURES_MAX = 3  # in a row; a worker that is busy once must not cost the run its exactness
 
 
 def _abridge(names: list[str]) -> tuple[str, ...]:
@@ -78,6 +79,7 @@ class Rebuilding:
         self._blocked_since: float | None = None  # from then on, searches have found no loop to re-enter
         self._not_reentered = ""  # why the frames cannot be re-entered
         self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
+        self._worker_failures = 0  # of the attempts since that state was last saved
         workers.observe_loaders()
         pool_results.observe()
         if self.is_possible:
@@ -154,10 +156,21 @@ class Rebuilding:
         """Returns the state of the workers, if the savepoint keeps gaps. review() reports a failure."""
         self._worker_obstacle = None
         try:
-            return workers.capture() if self.keeps_gaps else None
+            saved = workers.capture() if self.keeps_gaps else None
         except NotResumable as error:
             self._worker_obstacle = reason_of(error)
+            self._worker_failures += 1
             return None
+        self._worker_failures = 0
+        return saved
+
+    def _may_omit_workers(self, levels: list[Level]) -> bool:
+        """Returns whether a savepoint without the workers' state is better than the last one."""
+        if code_of(self._worker_obstacle) == "worker-ended" or not self.trains(levels):
+            return False
+        last = self._execution.gaps
+        is_last_exact = self._execution.where is not None and not (last and last.feeders)
+        return not is_last_exact or self._worker_failures >= WORKER_FAILURES_MAX
 
     def encoding(self) -> contextlib.AbstractContextManager[None]:
         """Surrounds the encoding of a savepoint."""
@@ -188,9 +201,10 @@ class Rebuilding:
         elif not self._required:  # no object is lacking any more, so the next savepoint is an ordinary one
             self.keeps_gaps = False
         if gaps and self._worker_obstacle:
-            # A training can do with fresh workers. If one has died, the last savepoint is the better one.
-            if code_of(self._worker_obstacle) != "worker-ended" and self.trains(needs.levels):
-                gaps = gaps._replace(feeders=(*gaps.feeders, *workers.list_targets()))
+            if self._may_omit_workers(needs.levels):
+                from reitos.autosave.saving.gaps import kinds
+                gaps = gaps._replace(feeders=(*gaps.feeders, *workers.list_targets()),
+                                     losses=(*gaps.losses, *kinds.list_outputs_of(workers.list_pids())))
             else:
                 obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
         if obstacle is None:

@@ -65,6 +65,10 @@ def list_targets() -> list[str]:
     return sorted({f"{worker.target}()" for worker in worker_registry.workers})
 
 
+def list_pids() -> list[int]:
+    return [worker.pid for worker in worker_registry.workers]
+
+
 def _list_by_target() -> dict[str, list[Worker]]:
     """Returns the running workers. Raises NotResumable if one has been killed."""
     worker_registry.prune()
