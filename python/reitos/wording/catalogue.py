@@ -1028,7 +1028,7 @@ TEXTS = {
     "torch-adapter-off": "the adapter for torch is off",
     "torch-options-lost": "PyTorch options that could not be restored: {options}.",
     "trained-object-changed": "Cell [{count}] has changed this field of an object that the loop trains. Accepting sets only this field.",
-    "training-kept": "The savepoint is kept, and the same command continues from it. If only a continued run raises this exception: {start_over}",
+    "training-kept": "This exception may be the program's own, so the training is kept. {start_over}",
     "training-not-repeated": "This long cell has used the old value. It does not run again, so what it made stays as saved.",
     "try-previous-savepoint": "To try the previous savepoint, run `%reitos continue {version}`",
     "try-run-again": "The saved work is unchanged. Run the same command again",

@@ -166,7 +166,8 @@ def test_floor_keeps_the_weights_and_the_steps(cli, name):  # noqa: F811
     kill_training(cli, PROGRAMS[name])
     second = cli(*RUN)
     [line] = [line for line in second.err.splitlines() if "Continuing" in line]
-    assert "only what the run had learned" in line and "`model.handle` was not loaded" in line, second.err
+    expected = "has started `env` again" if name == "learned parts" else "only what the run had learned"
+    assert expected in line and "`model.handle` was not loaded" in line, second.err
     assert "Verified" not in second.err and "Differs" not in second.err
     assert ("running iteration is left out" in line) == (name == "missed validation")
     assert "pass over the data" not in line and "step 3\n" not in second.out

@@ -66,12 +66,6 @@ def _list_nodes(code: types.CodeType) -> list[ast.AST]:
     return [node for node in nodes if isinstance(node, (ast.For, ast.While, ast.AugAssign))]
 
 
-def _list_increased(nodes: list[ast.AST]) -> list[str]:
-    """Returns the variables and attributes that these statements add to."""
-    targets = [node.target for node in nodes if isinstance(node, ast.AugAssign) and type(node.op) is ast.Add]
-    return [getattr(target, "attr", getattr(target, "id", "")) for target in targets]
-
-
 def _count_parts(parts: Iterable[object], depth: int) -> list[int]:
     return [number for part in parts if depth and _is_iterator(part) for number in count(part, depth - 1)]
 
@@ -99,7 +93,8 @@ def count(iterator: Any, depth: int = DEPTH_MAX) -> list[int]:
         functions = [DICT(base).get("__next__") for base in MRO(type(iterator))]
     nodes = [node for each in functions if type(each) is types.FunctionType
              for node in _list_nodes(each.__code__)]
-    names = _list_increased(nodes)
+    targets = [node.target for node in nodes if isinstance(node, ast.AugAssign) and type(node.op) is ast.Add]
+    names = [getattr(target, "attr", getattr(target, "id", "")) for target in targets]
     counters = [value for value in map(held.get, names) if type(value) is int and abs(value) < NUMBER_MAX]
     inner = held.values() if held or loops else gc.get_referents(iterator)
     outermost = next((node for node in nodes if not isinstance(node, ast.AugAssign)), None)

@@ -8,7 +8,7 @@ launcher's store, and the others follow.
 
 A way has also failed if the run raises an exception before its next savepoint. The run file records that, until
 the next savepoint or an edit. If the first attempt had passed that step, the program is replaced at once.
-Only then does an exception count against a training's last way, since it may be the program's own bug.
+Only then does an exception count against a training's floor or last way, since it may be the program's own bug.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
 to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
@@ -51,7 +51,7 @@ SAVEPOINTS_TRIED = 2  # a run keeps so many
 KILLS_MAX = 3  # in a row, while loading; a single one is more likely a preemption
 POLL_S = 0.2
 LOST_RANK = re.compile(r"gloo|nccl|torch\.distributed\.Dist|by peer", re.IGNORECASE)  # another rank has ended
-RESTORE, REBUILD = "restore", "rebuild"  # as in continue_options.py, which needs the extension
+RESTORE, REBUILD, FLOOR = "restore", "rebuild", "floor"  # as in ladder.py, which needs the extension
 CHANGE_CODES = {"rebuild-changed"}
 
 
@@ -347,7 +347,8 @@ class Fallback:
         if losses.code_of(self._reason) == "restoring-raised":
             self._stored[RESTORE] = to_record(self._reason)
             self._ways = [self._ways[0], *(way for way in self._ways[1:] if way != RESTORE)]
-        if self._trains and not self._ways[1:] and not is_repeating:
+        is_last = not self._ways[1:] or self._ways[0] == FLOOR  # the ways after it may not load at all
+        if self._trains and is_last and not is_repeating:
             report(message("training-kept", start_over=self._file.start_over))
             return ""
         self._has_raised = True
