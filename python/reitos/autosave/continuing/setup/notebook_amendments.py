@@ -11,8 +11,10 @@ from __future__ import annotations
 import ast
 import copy
 from dataclasses import dataclass, field
+from typing import Any
 
 from reitos.autosave.continuing.comparing import kinds
+from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.merge.loop_code import LoopCode, find_scratch
 from reitos.autosave.continuing.merge.observations import Observation, Observer
 from reitos.autosave.continuing.merge.statements import Statement, overlap, variables_in
@@ -100,6 +102,18 @@ def build(originals: Originals, entry: Entry, amendments: Amendments) -> list[Se
     for addition in reversed(of_new_variables):
         _insert_before_reader(cells, addition, variables_in(addition.targets) & new, entry)
     return cells
+
+
+def _find_aliases(found: list[Observation], variables: dict[str, Any]) -> set[FieldPath]:
+    """Returns the further paths to the same fields. One may lead through an optimizer that the loop makes.
+
+    A path with private parts comes first, because the cell's own statement is repeated for it.
+    """
+    holders = {each.path: each.path.parent.read(variables) for each in found if each.path.keys}
+    first: dict[tuple[int, object], FieldPath] = {}
+    for path in sorted(holders, key=lambda path: (path.is_source, len(path.keys))):
+        first.setdefault((id(holders[path]), path.keys[-1]), path)
+    return {path for path, holder in holders.items() if holder is not ABSENT} - set(first.values())
 
 
 def _without_progress(found: list[Observation], value: object) -> list[Observation]:
@@ -234,7 +248,9 @@ class Amender:
         # The statements may read the plain variables, and must not change the plain fields a second time.
         self.amendments.additions += [f"{each.path} = {each.new!r}" for each in plain if each.path.is_variable]
         self.amendments.additions += [each.text for each in self.added]
-        self.amendments.additions += [f"{each.path} = {each.new!r}" for each in plain if each.path.keys]
+        aliases = _find_aliases([each for found in self.observed.values() for each in found], observer.present)
+        of_fields = [each for each in plain if each.path.keys and each.path not in aliases]
+        self.amendments.additions += [f"{each.path} = {each.new!r}" for each in of_fields]
 
     def _is_last_setter(self, name: str) -> bool:
         """Returns whether a repeated constant is the set-up's last one. Running an earlier cell chooses it."""
