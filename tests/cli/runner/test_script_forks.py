@@ -330,6 +330,17 @@ def test_running_original_keeps_the_result_of_its_fork(project):
     assert f"is kept as {kept}" in (project.image / "errors").read_text()
 
 
+def test_child_of_the_original_keeps_the_result_of_its_fork(project):
+    after = 'os.makedirs(args.out, exist_ok=True); os.system(f"echo {rate} > {args.out}/result.txt")'
+    project.use(loop("rate = args.lr", after=after))
+    project.train("a", 0.5, kill=2)
+    project.fork("--apply", out="runs/a")
+    kept = ".after-savepoint/runs/a/result.txt.fork-b.after-savepoint"
+    assert f"is kept as {kept}" in project.train("a", 0.5).err
+    assert tree(project.work / "runs/a") == {"result.txt": b"0.5\n"}
+    assert (project.work / kept).read_text() == "0.25\n"
+
+
 def test_fork_stops_at_a_path_that_the_original_has_taken_over(project):
     project.use(loop('rate = args.lr; step < 3 or Path("best.txt").write_text(str(rate))'))
     project.train("a", 0.5, kill=2)

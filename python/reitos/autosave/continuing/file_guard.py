@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from reitos import _state
 from reitos.autosave.files.checks import evidence, newer_work
+from reitos.autosave.files.rewind import list_files
 from reitos.autosave.files.stored import Written
 from reitos.autosave.frames import call_stack
 from reitos.autosave.saving.running_cell import RunningCell
@@ -79,7 +80,7 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: Written | None, 
     found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
     cell.execution.changed_outputs = {*found.replaced, *found.erased, *found.old_checkpoints}
     if found.old_checkpoints:
-        notice = message("checkpoints-deleted", files=newer_work.list_files(found.old_checkpoints))
+        notice = message("checkpoints-deleted", files=list_files(found.old_checkpoints))
         plan.add(Change(Kind.FILE, "old checkpoints", Verdict.CERTAIN, note=notice, notice=notice,
                         is_unavoidable=True))
     if listed := found.list_files():

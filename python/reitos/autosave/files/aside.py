@@ -38,7 +38,7 @@ def keep(path: str, methods: list[Method], announce: Method, label: str = "", le
             kept = ""
             try:
                 kept = kept_copies.name_in(place, top, path, label)
-                if method in (rename, link):
+                if method in (rename, os.link):
                     announce(path, kept)
                 method(path, kept)
             except OSError as error:
@@ -100,11 +100,6 @@ def rename(path: str, kept: str) -> None:
         shutil.copystat(kept, path)
         os.utime(path)
         os.chown(path, -1, status.st_gid)
-
-
-def link(path: str, kept: str) -> None:
-    """Gives the file a second name, for a call that must find it whole and only takes its first name."""
-    os.link(path, kept)
 
 
 def _require_space(kept: str, size: int) -> None:

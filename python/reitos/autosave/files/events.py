@@ -36,6 +36,16 @@ class Change(NamedTuple):
     keeps: int = 0  # WRITE: how many leading bytes stay as they are
     target: str = ""  # RENAME
 
+    @property
+    def is_of_content(self) -> bool:
+        """Whether the call changes the file behind a link, and not the name."""
+        return self.kind in (WRITE, CONNECT)
+
+    def resolve(self) -> Change:
+        """Returns the change with the paths that the call will really affect."""
+        target = self.target and resolved(self.target, False)
+        return self._replace(path=resolved(self.path, self.is_of_content), target=target)
+
 
 class Effect(enum.Enum):
     """What a call does to an existing file, where its Change does not say enough to keep that file."""
@@ -45,6 +55,16 @@ class Effect(enum.Enum):
     CREATES = enum.auto()  # it fails if the file exists
     REMOVES_FOLDER = enum.auto()
     OTHER = enum.auto()
+
+
+@contextlib.contextmanager
+def muted() -> Iterator[None]:
+    """Keeps the files that this thread uses in the block from counting as the run's inputs or outputs."""
+    was_muted = _state.mute_effects(True)
+    try:
+        yield
+    finally:
+        _state.mute_effects(was_muted)
 
 
 def _may_redirect_open(caller: types.FrameType | None) -> bool:

@@ -11,7 +11,6 @@ import re
 import types
 from collections.abc import Mapping
 
-from reitos import _state
 from reitos.autosave.files import events
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.journal import Observed
@@ -85,10 +84,10 @@ class FirstStates:
         self._seen.add(change)
         if events.precedes_exit(caller):
             return
-        follows_link = change.kind in (events.WRITE, events.CONNECT)
-        self._note(events.resolved(change.path, follows_link), change, caller)
-        if change.target:
-            self._note(events.resolved(change.target, False), change, caller)
+        _, path, _, target = change.resolve()
+        self._note(path, change, caller)
+        if target:
+            self._note(target, change, caller)
 
     def after(self, observed: Observed) -> None:
         """Notes a path from the journal. Raises OSError."""
@@ -148,12 +147,8 @@ class FirstStates:
         if size > min(COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes) or not os.access(path, os.R_OK):
             return UNKNOWN
         self._copied_bytes += size
-        was_muted = _state.mute_effects(True)  # this read does not make the file an input
-        try:
-            with locked_files.reading(path) as file:
-                return file.read(size)
-        finally:
-            _state.mute_effects(was_muted)
+        with events.muted(), locked_files.reading(path) as file:
+            return file.read(size)
 
     def capture(self) -> dict[str, State]:
         """Returns the record for a savepoint. Now and then, it forgets created paths that are gone again."""

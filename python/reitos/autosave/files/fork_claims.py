@@ -5,19 +5,18 @@ creates outside its own places, with a small file beside the original's undo log
 claim before it changes a file. If there is one, it moves the fork's file aside, and marks the folder as
 shared. There, the fork replaces only the files that it still has a claim on (checks/fork_guard.py).
 
-If the file cannot be kept, FileNotKept stops the original before the call. All paths are resolved.
+If the file cannot be kept, FileNotKept stops the original before the call. A call of native code or a child is
+known only afterwards, so the fork's file survives only if the library has kept it. All paths are resolved.
 """
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import re
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-from reitos import _state
 from reitos.autosave.files import aside, events
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.kept_copies import name_for
@@ -27,16 +26,6 @@ from reitos.wording.messages import message
 
 FOLDER = ".forks"  # in the folder of a history's undo logs, and removed with it
 NAME_LENGTH_MAX = 20
-
-
-@contextlib.contextmanager
-def _muted() -> Iterator[None]:
-    """Keeps the files that the block reads from counting as the run's inputs."""
-    was_muted = _state.mute_effects(True)
-    try:
-        yield
-    finally:
-        _state.mute_effects(was_muted)
 
 
 class ForkClaims:
@@ -54,7 +43,7 @@ class ForkClaims:
         """Claims a path for the named fork, unless the original has been deleted. Raises OSError."""
         if os.path.exists(self._entry("file", path)) or not os.path.isdir(os.path.dirname(self.folder)):
             return
-        with _muted():
+        with events.muted():
             os.makedirs(self.folder, exist_ok=True)
             with open(self._entry("file", path), "wb") as file:
                 file.write(os.fsencode(fork))
@@ -70,30 +59,33 @@ class ForkClaims:
         """Keeps the forks' files that the change would alter, and returns notices. Raises FileNotKept."""
         if change.kind == events.NAME or not os.path.isdir(self.folder):
             return []
-        path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
+        kind, path, _, target = change.resolve()
         # After a rename, a fork that has the file open keeps writing its own. The other calls must find a file.
-        notices = [self._keep(path, shutil.move if change.kind == events.WRITE else aside.copy)]
-        if change.target:
-            notices.append(self._keep(events.resolved(change.target, False), shutil.move))
+        notices = [self.keep(path, path, shutil.move if kind == events.WRITE else aside.copy)]
+        if target:
+            notices.append(self.keep(target, target, shutil.move))
         return list(filter(None, notices))
 
-    def _keep(self, path: str, method: Callable[[str, str], object]) -> str:
-        """Ends the claim on a path, if there is one. Returns a notice if a file was kept."""
+    def keep(self, path: str, source: str, method: Callable[[str, str], object] = aside.copy) -> str:
+        """Ends the claim on a path, if there is one. Returns a notice if a file was kept. Raises FileNotKept.
+
+        `source` has the fork's contents. After a native call, that is what the library has kept, if anything.
+        """
         claim = self._entry("file", path)
         if not os.path.exists(claim):
             return ""
         shared = self._entry("shared", os.path.dirname(path))
         try:
-            with _muted():
+            with events.muted():
                 with open(claim, "rb") as file:
                     fork = os.fsdecode(file.read())
                 os.replace(claim, shared)  # first, because the calls below may raise audit events of their own
-                if not os.path.isfile(path):
+                if not os.path.isfile(source):
                     return ""
                 label = re.sub(r"[^\w.-]", "_", fork, flags=re.ASCII)[:NAME_LENGTH_MAX]
                 try:
                     kept = name_for(f"{path}.fork-{label}")
-                    method(path, kept)
+                    method(source, kept)
                 except OSError:
                     self.add(path, fork)
                     raise

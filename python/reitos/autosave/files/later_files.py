@@ -195,7 +195,7 @@ class LaterFiles:
         if node is None or node.kind != FILE or node.inode == moved.inode:
             return
         if os.stat(os.path.dirname(source)).st_dev == os.stat(os.path.dirname(target)).st_dev:  # or it fails
-            self._keep(target, node, [aside.link, aside.copy])
+            self._keep(target, node, [os.link, aside.copy])  # the call takes only its first name
 
     def _clear_folder(self, folder: str) -> None:
         """Moves kept files out of a folder that is being removed, if plain Python would find it empty."""
@@ -217,7 +217,7 @@ class LaterFiles:
         needed_bytes = 0  # to write the file again
         if is_repeated:
             needed_bytes = node.size * FREE_SHARE
-        elif self.gaps.is_of_unfinished_run(node) and not is_deleted and aside.link not in methods:
+        elif self.gaps.is_of_unfinished_run(node) and not is_deleted and os.link not in methods:
             needed_bytes = node.size
         try:
             if needed_bytes > free_bytes(path):

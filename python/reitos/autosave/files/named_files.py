@@ -43,7 +43,6 @@ PATH_MAX = 4096
 GUESSES_MAX = 2000  # from one cell or namespace
 OUTSIDE_PATH = re.compile(r"""(?:^|(?<=[\s'"=>]))(?:~|\.\.)?/[^\s'"{};|&<>\0]+""")
 FIELD = re.compile(r"\{[^{}'\"\n]*\}|%0?\d*[ds]")  # of a format string
-NAME_FIELD = re.compile(r"(?<=[\w/-])\{[^{}/\n]*\}")  # within a path, where paths_in() would stop
 FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
 USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
 FILE_ENDING = re.compile(r"[\w-]*(\.[A-Za-z]\w{0,11})+$")  # also of f"model_{n}.onnx" and "*.nc"

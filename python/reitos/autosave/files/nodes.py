@@ -77,6 +77,11 @@ def is_folder(node: Node | None) -> bool:
     return node is not None and node.kind == FOLDER
 
 
+def is_real_folder(path: str) -> bool:
+    """Returns False for a link to a folder."""
+    return os.path.isdir(path) and not os.path.islink(path)
+
+
 def free_bytes(path: str) -> int:
     """On the file system that holds `path`, or would hold it."""
     while not os.path.isdir(path):

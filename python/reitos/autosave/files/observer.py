@@ -14,8 +14,7 @@ import os
 import pathlib
 from collections.abc import Callable, Iterable, Iterator
 
-from reitos import _state
-from reitos.autosave.files import journal
+from reitos.autosave.files import events, journal
 from reitos.autosave.files.journal import Journal, Keeping, Observed
 from reitos.programs import find_library
 from reitos.state.process import environment
@@ -56,16 +55,14 @@ class Observer:
 
     @contextlib.contextmanager
     def _working(self) -> Iterator[None]:
-        was_muted = _state.mute_effects(True)  # these files are neither inputs nor outputs
         try:
-            yield
+            with events.muted():
+                yield
         except OSError:
             if not self._has_failed:
                 self._log_error("cannot use the journal of written files")
             self._has_failed = True
             self._on_gap()
-        finally:
-            _state.mute_effects(was_muted)
 
     def attach(self, folder: str) -> None:
         """Uses the journal in this folder from now on. A child that is running keeps the earlier one."""

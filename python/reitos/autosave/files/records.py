@@ -113,6 +113,16 @@ class Changes:
         original = self.originals.get(node.inode) if node is not None else None
         return None if original is None or original.is_gone else original
 
+    def original_of(self, path: str) -> Original | None:
+        """Returns the file that a recorded path named at the savepoint, if it named one."""
+        name = self.names.get(path)
+        return self.originals.get(name.was.inode) if name and name.was else None
+
+    def has_same_rows(self, name: Name) -> bool:
+        """Returns whether the cell has left a database as it was at the savepoint."""
+        original = self.original_of(name.path)
+        return original is not None and name.left == name.was and name.left_digest == original.digest != ""
+
     def has_run_programs(self) -> bool:
         """Returns whether a program has run whose changes are not in the log."""
         return bool(self.places[UNOBSERVED])

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from reitos.autosave.files import events
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.journal import Observed
+from reitos.autosave.files.nodes import is_real_folder
 from reitos.state.common.ignored_paths import is_followed
 from reitos.state.process.moved_folder import after_arrival
 
@@ -48,7 +49,7 @@ class RemovedPaths:
         if len(self._entries) >= ENTRIES_MAX or not is_followed(path) or not os.path.lexists(path):
             return
         self._add(path)
-        if os.path.isdir(path) and not os.path.islink(path):
+        if is_real_folder(path):
             with contextlib.suppress(PermissionError), os.scandir(path) as entries:  # only its name counts then
                 for entry in itertools.islice(entries, NAMES_MAX):
                     self._add(entry.path)

@@ -24,11 +24,10 @@ from reitos.autosave.files import aside, events, import_writers, journal, kept_c
 from reitos.autosave.files.journal import VARIABLE, Journal, Keeping, Observed
 from reitos.autosave.files.kept_copies import SUFFIX, is_inside
 from reitos.autosave.files.nodes import FILE, LINK, SPECIAL, Node, is_folder, node_at, survey
-from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.rewind import list_files
 from reitos.programs import find_library
 from reitos.state.common import deviations, native_writes
 from reitos.state.common.ignored_paths import is_cached_data, is_incidental, is_output
-from reitos.state.common.restored import abridged
 from reitos.wording.messages import message
 
 PRELOAD = "LD_PRELOAD"
@@ -104,10 +103,6 @@ def _is_damaged(path: str, was: Node) -> bool:
     if is_cached_data(path):
         return True
     return is_output(path) if now is None else not is_incidental(path)
-
-
-def _list(paths: Iterable[str]) -> str:
-    return str(abridged(list(map(shown, paths))))
 
 
 class Repair:
@@ -195,10 +190,10 @@ class Repair:
     def _describe(self, lost: list[str]) -> list[str]:
         notices: list[str] = []
         if lost:
-            notices.append(message("set-up-overwrote", paths=_list(lost)))
+            notices.append(message("set-up-overwrote", paths=list_files(lost)))
             deviations.files_may_differ = True
         if kept := kept_copies.summarize(filter(os.path.lexists, self._kept), NAMES_MAX):
-            notices.append(message("set-up-contents-kept", paths=_list(kept)))
+            notices.append(message("set-up-contents-kept", paths=list_files(kept)))
         return notices
 
     def _is_marker(self, path: str, was: Node) -> bool:

@@ -10,7 +10,7 @@ import contextlib
 import os
 import pathlib
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from reitos.autosave.files import aside, databases, kept_copies
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
@@ -28,8 +28,9 @@ def shown(path: str) -> str:
     return path.removeprefix(os.getcwd() + os.sep)
 
 
-def _list(paths: list[str]) -> str:
-    return abridged([*map(shown, dict.fromkeys(paths))])
+def list_files(paths: Iterable[str]) -> str:
+    """Returns the first of these paths, for a message."""
+    return str(abridged([*map(shown, dict.fromkeys(paths))]))
 
 
 def _outermost(paths: list[str], folders: set[str]) -> list[str]:
@@ -78,9 +79,9 @@ class Rewind:
         vacated = [path for path in steps.vacate if SUFFIX not in path]
         parts = []
         if changed := _outermost(sorted({*vacated, *steps.fill, *steps.content, *steps.modes}), folders):
-            parts.append(message("files-returned", files=_list(changed)))
+            parts.append(message("files-returned", files=list_files(changed)))
         if self._kept:
-            parts.append(message("later-writes-kept", paths=_list(kept_copies.summarize(self._kept, 1))))
+            parts.append(message("later-writes-kept", paths=list_files(kept_copies.summarize(self._kept, 1))))
         if steps.obstacles:
             causes = abridged([f"{shown(path)} ({stored_reasons.describe_file(why)})"
                                for path, why in steps.obstacles.items()])

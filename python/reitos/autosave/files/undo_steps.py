@@ -87,9 +87,8 @@ class StepFinder:
         steps = UndoSteps(dict(self._obstacles), homes=self._homes)
         self._remedies.clear()
         for path, why in self._obstacles.items():
-            name = self._changes.names.get(path)
-            if name is not None and name.was is not None and name.was.kind == FILE:
-                self._stranded[name.was.inode] = why
+            if original := self._changes.original_of(path):
+                self._stranded[original.node.inode] = why
         for name in names:
             try:
                 self._add(name, steps)
@@ -105,8 +104,7 @@ class StepFinder:
         if name.obstacle or name.in_use or name.was is None or name.left != name.was or now is None:
             return False
         if name.is_database:
-            original = self._changes.originals.get(name.was.inode)
-            return original is not None and name.left_digest == original.digest != ""
+            return self._changes.has_same_rows(name)
         return now.kind == FILE and now != name.left and not self._changes.was_running(now.mtime_ns)
 
     def _is_in_place(self, name: Name) -> bool:
@@ -127,8 +125,8 @@ class StepFinder:
         if not name.in_use and not name.is_as_left(now):
             raise _Obstacle(OTHER_WRITER)
         is_in_place = self._is_in_place(name)
-        if was is not None and was.kind == FILE:
-            self._add_content(path, self._changes.originals[was.inode], steps)
+        if original := self._changes.original_of(path):
+            self._add_content(path, original, steps)
         if not is_in_place and now is not None:
             steps.vacate[path] = now
         if not is_in_place and was is not None:

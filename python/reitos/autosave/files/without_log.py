@@ -10,7 +10,6 @@ from reitos.autosave.files.records import Changes, Name, Original, Run
 from reitos.autosave.files.stored import Written
 from reitos.state.objects.open_files import Reopened
 
-# unseen_results.py compares an obstacle with this text, to decide whether it keeps a copy of the file.
 NO_LOG = "changed, and this host has no record of how"
 
 

@@ -48,7 +48,7 @@ from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
-from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed, drop_precious, opened_natively
+from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed, drop_precious, opened_natively, paused
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.observer import Observer
@@ -79,9 +79,14 @@ LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
 INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
+AUDIT_LOG = "REITOS_AUDIT_LOG"  # set where the library also records the inputs and outputs of cached work
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
+
+
+def _keeps_files() -> bool:
+    return continue_options.KEEP_FILES in continue_options.chosen()
 
 
 class Ranks(Protocol):
@@ -426,9 +431,7 @@ class WrittenFiles:
                     return
                 self._collect()
                 for change in events.changes_of(event, args):
-                    if self.guard:
-                        self.guard(change, self._first.has_created)
-                    self._keep_for_forks(change)
+                    self._protect_other_runs(change, self._first.has_created)
                     if not events.is_private_to_library(event, args, caller):
                         self._first.before(change, caller)
                         self._removed.before(change)
@@ -459,8 +462,10 @@ class WrittenFiles:
         if not events.is_private_to_library(event, args, caller) and not events.precedes_exit(caller):
             self._series.count(args[0], caller)
 
-    def _keep_for_forks(self, change: Change) -> None:
-        """Keeps what a fork of this run has written, if the change would alter it. Raises FileNotKept."""
+    def _protect_other_runs(self, change: Change, has_created: Callable[[str], bool]) -> None:
+        """Stops a change to a file of this run's original, and keeps one of its forks. Raises FileNotKept."""
+        if self.guard:
+            self.guard(change, has_created)
         for notice in ForkClaims(self._lineage_folder()).keep_affected(change):
             self._notices.show(notice, True)
 
@@ -470,58 +475,28 @@ class WrittenFiles:
             return
         with contextlib.suppress(OSError, ValueError, TypeError):  # a bad path, which the call reports
             for change in events.changes_of(event, args):
-                if self.guard:
-                    self.guard(change, lambda path: True)
-                self._keep_for_forks(change)
-
-    def _guard_native_write(self, path: str) -> None:
-        """Protects the files of this run's original and of its forks from a library's call."""
-        is_child = os.getpid() != self._pid
-        unobserved = contextlib.nullcontext() if is_child else self._exclusive()
-        with unobserved, contextlib.suppress(OSError, ValueError):  # a bad path, which the call reports
-            change = Change(events.WRITE, os.path.abspath(path))
-            if self.guard:
-                self.guard(change, (lambda path: True) if is_child else self._first.has_created)
-            self._keep_for_forks(change)
+                self._protect_other_runs(change, lambda path: True)
 
     @contextlib.contextmanager
     def _native_write(self, path: str, manner: native_writes.Manner) -> Iterator[None]:
         """From any thread: surrounds a library's call that writes the file without an audit event."""
-        if not self._is_inside:
-            self._guard_native_write(path)
-        if os.getpid() != self._pid:
-            yield
-            return
-        paths: list[str] = []
-        try:
-            with self._lock:
-                paths = self._before_native_write(path, manner)
-                self._in_native_call += paths
-            yield
-        finally:
-            with self._lock:
-                for each in paths:
-                    self._in_native_call.remove(each)
-
-    def _before_native_write(self, path: str, manner: native_writes.Manner) -> list[str]:
-        """Returns the paths that may change. Its own calls raise audit events, like the cell's."""
-        if self._is_inside:
-            return []
+        truncates = manner is native_writes.Manner.TRUNCATES
         paths = []
-        try:
+        with contextlib.suppress(OSError, ValueError):  # a bad path, which the call reports
             paths = [events.resolved(path, True), events.resolved(path, False)]
-            can_replace = manner is native_writes.Manner.TRUNCATES and self._is_followed(paths[0])
-            can_replace &= os.path.isfile(path)  # "a.pt/" resolves to a file that the call will not touch
-            if can_replace:
-                with self._exclusive():
-                    self._keep_later(Change(events.WRITE, paths[0]), Effect.TRUNCATES)
-                    self._replace_if_large(paths[0])
-        except (OSError, ValueError):  # the call reports a bad path, and the log a file that it cannot keep
-            self._log_error(f"cannot keep {path!r}")
-        self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), Effect.MAY_TRUNCATE)
-        if manner is native_writes.Manner.UNKNOWN:  # a rename links the old file, but does not call it deleted
-            self._on_event("os.rename", (path, path, -1, -1))
-        return paths
+        self._in_native_call.extend(paths)
+        try:
+            effect = Effect.TRUNCATES if truncates else Effect.MAY_TRUNCATE
+            self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), effect)
+            if not truncates:  # a rename links the old file, but does not call it deleted
+                self._on_event("os.rename", (path, path, -1, -1))
+            # The library would copy the file again. A pause would also hide the call from a cache's audit log.
+            is_kept = truncates and os.getpid() == self._pid and AUDIT_LOG not in os.environ
+            with paused() if is_kept else contextlib.nullcontext():
+                yield
+        finally:
+            for each in paths:
+                self._in_native_call.remove(each)
 
     def _on_change(self, change: Change, event: str, args: tuple[Any, ...],
                    caller: types.FrameType | None, effect: Effect | None) -> None:
@@ -537,8 +512,8 @@ class WrittenFiles:
                 self._closes.watch(change.path)
             self._closes.expect_close(change.path)
             return
-        follows_link = change.kind not in (events.NAME, events.REMOVE, events.RENAME)
-        path = events.resolved(change.path, follows_link)
+        resolved = change.resolve()
+        path = resolved.path
         is_flag = change.kind == events.REMOVE or change.kind == events.WRITE and not os.path.lexists(path)
         is_private = events.is_private_to_library(event, args, caller)
         if library_rows.may_add_rows(change, event) and (is_private or is_cached_data(path)):
@@ -546,8 +521,6 @@ class WrittenFiles:
         if is_private or is_flag and events.precedes_exit(caller):
             self._for_each_log(UndoLog.note_place, path, IGNORED)
             return
-        target = change.target and events.resolved(change.target, False)
-        resolved = change._replace(path=path, target=target)
         effect = effect or events.effect_of(event, args, caller)
         if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
             self._keep_later(resolved, effect)
@@ -599,7 +572,7 @@ class WrittenFiles:
         if not self._is_followed(path) or opens and os.path.exists(path) and not os.path.isfile(path):
             return
         self._just_changed.update((path, target or path))
-        if kind not in (events.WRITE, events.CONNECT):
+        if not change.is_of_content:
             self._recorded.clear()  # a path may now name another file
         if kind == events.WRITE:
             self._for_each_log(UndoLog.before_write, path, keeps)
@@ -627,7 +600,7 @@ class WrittenFiles:
             precious = (0, FOR_EVER_NS) if self._later.is_paused or self.guard else self._later.gaps.span()
             keeping = Keeping(is_savepoint or bool(self._logs) or self._later.is_active, *precious)
             results_from_ns = self._later.gaps.find_first_result_ns()
-            if results_from_ns and continue_options.KEEP_FILES not in continue_options.chosen():
+            if results_from_ns and not _keeps_files():
                 keeping = keeping._replace(results_from_ns=results_from_ns)
             self._set_heartbeat()
         self.observer.configure(keeping, is_savepoint)
@@ -645,6 +618,8 @@ class WrittenFiles:
     def _on_observed(self, calls: list[Observed]) -> None:
         undone = []
         verdicts: dict[tuple[str, str], bool] = {}  # paths that differ only in their numbers share one
+        claims = ForkClaims(self._lineage_folder())
+        has_forks = os.path.isdir(claims.folder)
         for observed in calls:
             self.observed.emit(observed)
             kind, path, _, target = observed.change
@@ -656,6 +631,8 @@ class WrittenFiles:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
+            if has_forks and kind in (events.WRITE, events.REMOVE):
+                self._keep_claimed(claims, observed)
             key = kind, path.translate(WITHOUT_DIGITS)
             if key not in verdicts and path not in self.ignored:
                 verdicts[key] = self._is_undone(observed)
@@ -667,6 +644,15 @@ class WrittenFiles:
             self._for_each_log(UndoLog.note_observed, undone)
         for observed in calls:
             drop_precious(observed)
+
+    def _keep_claimed(self, claims: ForkClaims, observed: Observed) -> None:
+        try:
+            notice = claims.keep(observed.change.path, observed.kept)
+        except FileNotKept as error:  # it is too late to stop the call
+            self._log_error(str(error))
+            return
+        if notice:
+            self._notices.show(notice, True)
 
     def _note_observed(self, observed: Observed) -> None:
         kind, path, _, _ = observed.change
@@ -786,7 +772,7 @@ class WrittenFiles:
 
         is_successor: either this log or that of the deferred savepoint is about to be removed.
         """
-        if continue_options.KEEP_FILES in continue_options.chosen():
+        if _keeps_files():
             return
         folder = os.path.join(self._folder, written.log)
         with self._exclusive():
@@ -858,7 +844,7 @@ class WrittenFiles:
 
     def locate(self, content: Content) -> str:
         """While a savepoint is loaded: where one of its open files is now."""
-        if continue_options.KEEP_FILES in continue_options.chosen():
+        if _keeps_files():
             return content[0]
         with self._exclusive():
             return reopening.locate(content, reversed(self._logs))
@@ -938,7 +924,7 @@ class WrittenFiles:
         if self.ranks:
             self.ranks.after_undo()
         notices = rewind.notices()
-        if continue_options.KEEP_FILES in continue_options.chosen():
+        if _keeps_files():
             return notices
         unnamed = message("some-native-code")
         places = changes.places[UNOBSERVED].values()
@@ -973,7 +959,7 @@ class WrittenFiles:
         self._closes.watch(path)
 
     def _find_steps(self, changes: Changes, folder: str) -> UndoSteps:
-        if continue_options.KEEP_FILES in continue_options.chosen():
+        if _keeps_files():
             return UndoSteps(dict.fromkeys(changes.names, f"{continue_options.VARIABLE} has keep-files"))
         shared = other_writers.held_by_others(changes.names)
         return StepFinder(changes, folder, dict.fromkeys(shared, OTHER_WRITER)).run()

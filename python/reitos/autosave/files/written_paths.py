@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from reitos.autosave.files import file_clock
+from reitos.autosave.files.nodes import is_real_folder
 from reitos.state.common.disk_walk import DiskWalk
 
 PATHS_MAX = 100_000
@@ -43,7 +44,7 @@ class PathReader:
         """Returns the paths since the last call, without files that were opened for writing but not changed."""
         with self._refreshed():
             pending, self._pending = self._pending, {}
-            moved = [path for path, is_certain in pending.items() if is_certain and _is_folder(path)]
+            moved = [path for path, is_certain in pending.items() if is_certain and is_real_folder(path)]
             paths = [path for path, is_certain in pending.items() if is_certain or self._has_changed(path)]
             return [*paths, *self._find_entries(moved)]
 
@@ -62,10 +63,6 @@ class PathReader:
                 if entry.is_dir(follow_symlinks=False):
                     walk.enter(entry.path)
         self.is_complete &= not walk.unread
-
-
-def _is_folder(path: str) -> bool:
-    return os.path.isdir(path) and not os.path.islink(path)
 
 
 class WrittenPaths:

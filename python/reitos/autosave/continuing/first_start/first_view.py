@@ -24,6 +24,7 @@ from reitos.autosave.files import first_states, journal
 from reitos.autosave.files.first_states import CREATED
 from reitos.autosave.files.imports.view import View, with_parents
 from reitos.autosave.files.kept_copies import SUFFIX
+from reitos.autosave.files.nodes import is_real_folder
 from reitos.autosave.files.views.overlay import Overlay
 from reitos.state.common.ignored_paths import is_followed
 
@@ -74,10 +75,6 @@ def forget_created(folder: str, paths: set[str]) -> None:
         names = [os.fsencode(path) + b"\0" for path in read_journal(folder) if path not in paths]
         os.makedirs(folder, exist_ok=True)
         pathlib.Path(folder, JOURNAL).write_bytes(b"".join(names))
-
-
-def _is_folder(real: str) -> bool:
-    return os.path.isdir(real) and not os.path.islink(real)
 
 
 class FirstView(View):
@@ -151,7 +148,7 @@ class FirstView(View):
             return False
         if not os.path.lexists(path):
             return False
-        if not _is_folder(path):
+        if not is_real_folder(path):
             return not self._is_fresh(path)
         if self.is_remade(path):
             return False
@@ -168,7 +165,7 @@ class FirstView(View):
             return os.path.isdir(os.path.dirname(path))
         if path in self.created:
             return True
-        if path in self._known or _is_folder(path) or not self._is_fresh(path):
+        if path in self._known or is_real_folder(path) or not self._is_fresh(path):
             return False
         records, self._observed_bytes = journal.peek(self.folder + OBSERVED, self._observed_bytes)
         for observed in records:
@@ -184,7 +181,7 @@ class FirstView(View):
 
     def reveal(self, folder: str) -> None:
         """Shows a real folder without its entries, as if native code or a child process had just made it."""
-        if self._is_hidden(folder) and _is_folder(folder):
+        if self._is_hidden(folder) and is_real_folder(folder):
             os.makedirs(self.upper + folder, exist_ok=True)
 
     def to_enter(self, path: str) -> str:
@@ -221,7 +218,7 @@ class FirstView(View):
     def remove(self, path: str) -> None:
         real = self.to_read(path)
         os.lstat(real)  # raises if it is missing
-        if not _is_folder(real):
+        if not is_real_folder(real):
             if real != path or self._is_real(path):
                 os.unlink(real)
         else:
@@ -240,7 +237,7 @@ class FirstView(View):
 
     def take_in(self, source: str, target: str) -> None:
         """Moves a real file or folder that is not an output."""
-        if not _is_folder(source):
+        if not is_real_folder(source):
             os.lstat(source)  # raises if it is missing
             self._move_created(source, target)
             return

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 from reitos.autosave.continuing.first_start.first_view import FirstView, RunOutputs
 from reitos.autosave.files import kept_copies
 from reitos.autosave.files.imports.view import with_parents
+from reitos.autosave.files.nodes import is_real_folder
 
 NUMBER = re.compile(r"[0-9a-f]*\d[0-9a-f]*|\b(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)")
 EVENTS_MARK = ".tfevents."
@@ -104,7 +105,7 @@ def _remove_duplicates(fresh: str, saved: str) -> None:
     """Removes what native code or a child process has written in a fresh folder, if the saved one has it."""
     for name in os.listdir(fresh):
         path, other = os.path.join(fresh, name), os.path.join(saved, name)
-        if os.path.isdir(path) and not os.path.islink(path):
+        if is_real_folder(path):
             _remove_duplicates(path, other)
         elif os.path.lexists(other):
             os.unlink(path)
@@ -117,7 +118,7 @@ def remove(paths: Iterable[str], moves: Mapping[str, str]) -> list[str]:
     remaining: list[str] = []
     for path in sorted(paths, reverse=True):
         with contextlib.suppress(OSError):  # another rank has removed it, or it is reported below
-            if not os.path.isdir(path) or os.path.islink(path):
+            if not is_real_folder(path):
                 os.unlink(path)
             elif path in moves:
                 _remove_duplicates(path, moves[path])
@@ -130,7 +131,7 @@ def remove(paths: Iterable[str], moves: Mapping[str, str]) -> list[str]:
 
 def set_aside(paths: list[str]) -> None:
     """Removes what a set-up has created, but keeps the files, which may not all be its own. Raises OSError."""
-    folders = {path for path in paths if os.path.isdir(path) and not os.path.islink(path)}
+    folders = set(filter(is_real_folder, paths))
     files = {entry.path for folder in folders for entry in os.scandir(folder) if not entry.is_dir()}
     paths = sorted({*paths, *files})
     for path in paths:

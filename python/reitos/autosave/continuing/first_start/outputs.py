@@ -29,14 +29,12 @@ from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.first_states import CREATED, ORIGINS, State
 from reitos.autosave.files.imports.view import with_parents
-from reitos.autosave.files.nodes import FILE
 from reitos.autosave.files.records import Changes
-from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.rewind import list_files, shown
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_steps import kept_link
 from reitos.autosave.files.views.overlay import COPY_BYTES_MAX
 from reitos.autosave.walk import open_logs
-from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopened
 from reitos.state.process.moved_folder import after_arrival
 from reitos.wording.messages import message
@@ -48,10 +46,6 @@ if TYPE_CHECKING:
 def _is_kept_from_set_up(path: str, ignored: set[str]) -> bool:
     """Returns False for temporary files, libraries' settings and the run's own records, which stay real."""
     return path not in ignored and is_result(path.replace("tfevents", ""))
-
-
-def _list(paths: list[str]) -> str:
-    return str(abridged(list(map(shown, paths))))
 
 
 @contextlib.contextmanager
@@ -85,7 +79,7 @@ class FirstStart:
     def recover(self) -> None:
         """Clears up for killed set-ups. All ranks call it, before they check the outputs."""
         with _using_files():
-            last_run_ns = max((evidence.read_log(self.log, None) or Changes()).runs, default=0)
+            last_run_ns = max(self._read_log().runs, default=0)
             folders = glob.glob(os.path.join(glob.escape(self.make_parent()), "*"))
             for stale in {folder.removesuffix(OBSERVED) for folder in folders}:
                 if int(os.path.basename(stale).partition("-")[0]) > last_run_ns:  # else the run has gone on
@@ -97,7 +91,7 @@ class FirstStart:
 
     def survey(self) -> tuple[RunOutputs, dict[str, bytes]]:
         """Returns this rank's outputs, and the first contents of the small files that it has overwritten."""
-        changes = evidence.read_log(self.log, None) or Changes()
+        changes = self._read_log()
         states = self._read_states(changes)
         outputs = self._list_own(states, changes)
         contents = {path: state for path, state in states.items() if isinstance(state, bytes)}
@@ -122,7 +116,7 @@ class FirstStart:
         Their earlier contents are kept, and their paths are returned.
         """
         repair = repairs.Repair(folder + OBSERVED)
-        logged = (evidence.read_log(self.log, None) or Changes()).names
+        logged = self._read_log().names
         staying: set[str] = set()
         if products is not None:
             repair.release(products)
@@ -161,7 +155,7 @@ class FirstStart:
         """Hides the run's outputs from the program. Call it just before the program's first line."""
         with _using_files():
             own = self._begin()
-            changes = evidence.read_log(self.log, None) or Changes()
+            changes = self._read_log()
             states = self._read_states(changes)
             self._agree(own, self._list_own(states, changes))
             self._is_repairer = self._folder == own + "-view"
@@ -174,6 +168,9 @@ class FirstStart:
             self._recording = repairs.Recording(self._folder + OBSERVED, includes_python=True)
             diversion.start(self._outputs)
         self._files.binding.subscribe(self._on_binding)
+
+    def _read_log(self) -> Changes:
+        return evidence.read_log(self.log, None) or Changes()
 
     def _read_states(self, changes: Changes) -> dict[str, State]:
         states = first_states.read_saved(self._written.first, changes)
@@ -216,9 +213,7 @@ class FirstStart:
                 continue
             contents = self._first_contents(path, states.get(path), changes)
             if contents is not None:
-                os.makedirs(view.upper + os.path.dirname(path), exist_ok=True)
-                with open(view.upper + path, "wb") as file:
-                    file.write(contents)
+                view.write(path, contents)
                 if os.path.isfile(path):  # the run may have deleted it, or made it a link that leads nowhere
                     shutil.copymode(path, view.upper + path)
 
@@ -227,12 +222,11 @@ class FirstStart:
         if isinstance(state, (str, bytes)):
             return state if isinstance(state, bytes) else None
         source, size = path, state
-        name = changes.names.get(path)
-        if name is not None and name.was is not None and name.was.kind == FILE and self.log:
-            original = changes.originals[name.was.inode]
+        original = changes.original_of(path)
+        if original and self.log:
             if original.is_database:
                 return None
-            size = name.was.size if size is None else size
+            size = original.node.size if size is None else size
             source = kept_link(original, self.log) or path
             if original.copy:
                 source = os.path.join(self.log, original.copy)
@@ -300,7 +294,7 @@ class FirstStart:
         created = [path for path in created if new_paths.isdisjoint(with_parents(path))]
         view.moves = fresh_names.Matcher(view, self._outputs, all_pairs).match(created) | self._displaced
         if broken := open_logs.settle_writers(view, self._diversion.descriptors.native):
-            raise NotResumable(message("set-up-writer-not-continued", files=_list(broken)))
+            raise NotResumable(message("set-up-writer-not-continued", files=list_files(broken)))
 
     def close(self) -> None:
         """Shows the real files to a kernel that lives on after abandon()."""
@@ -337,7 +331,7 @@ class FirstStart:
         repeated = [path for path in created if EVENTS_MARK in path and path not in in_use]
         consumed = self._select_removed(created, in_use)
         if remaining := fresh_names.remove({*view.moves, *repeated, *consumed}, view.moves):
-            self.notices.append(message("set-up-folder-remains", paths=_list(remaining)))
+            self.notices.append(message("set-up-folder-remains", paths=list_files(remaining)))
         self._gather("first start removed", [])
         diversion.remove_own_folder()
         shutil.rmtree(self._folder, ignore_errors=True)  # the undo log takes with it what remains

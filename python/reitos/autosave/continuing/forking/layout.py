@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterator
 from reitos.autosave.continuing.forking.moves import Moves
 from reitos.autosave.continuing.forking.saved_files import SavedFiles
 from reitos.autosave.continuing.setup.job import Outcome
-from reitos.autosave.files.checks.outputs import is_below, is_result
+from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.first_states import CREATED, DOWNLOADED, PREPARED, origin_of
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
 from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node
@@ -31,6 +31,7 @@ from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.autosave.records.fork_point import ForkPoint
 from reitos.state.common.ignored_paths import is_incidental
 from reitos.state.common.restored import abridged
+from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
 STAMP = re.compile(r"[0-9a-f][0-9a-f_:T.-]{4,}[0-9a-f]")  # a time, or a random ID

@@ -15,7 +15,7 @@ import os
 import re
 from collections.abc import Collection, Iterable
 
-from reitos.autosave.files.checks.outputs import is_below
+from reitos.state.process.moved_folder import is_below
 
 PATH_MAX = 4096
 WHOLE_NUMBER = re.compile(r"[-+]?\d+")

@@ -16,7 +16,7 @@ from reitos.autosave.files import first_states
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.outputs import Output
 from reitos.autosave.files.nodes import FILE, Node, node_at, survey
-from reitos.autosave.files.records import IGNORED, Changes, Original
+from reitos.autosave.files.records import IGNORED, Changes
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import OVERFLOW
@@ -91,21 +91,15 @@ class SavedFiles:
             return Node(FILE, mode, size=output.size, mtime_ns=output.mtime_ns)
         return node
 
-    def _find_original(self, path: str) -> Original | None:
-        name = self._changes.names.get(path)
-        if name is None or name.was is None or name.was.kind != FILE:
-            return None
-        return self._changes.originals[name.was.inode]
-
     def _find_database_copy(self, path: str) -> str | None:
         """SQLite has made such a copy, so it has the saved rows, but not the saved bytes."""
-        original = self._find_original(path)
+        original = self._changes.original_of(path)
         if original and original.is_database and original.copy and self._log:
             return os.path.join(self._log, original.copy)
         return None
 
     def _list_candidates(self, path: str) -> Iterator[str]:
-        original = self._find_original(path)
+        original = self._changes.original_of(path)
         if original and self._log:
             if original.copy:
                 yield os.path.join(self._log, original.copy)
@@ -128,7 +122,7 @@ class SavedFiles:
         output = self._outputs.get(path)
         if output and output.size == saved.size and output.checksum is not None:
             return output.has_checksum(candidate)
-        original = self._find_original(path)
+        original = self._changes.original_of(path)
         # A digest covers only both ends, so it cannot vouch for a file that has been overwritten since.
         if original and original.obstacle:
             return False
@@ -154,7 +148,7 @@ class SavedFiles:
         """Returns what _find_source() does, also if the run has changed the file since its log was read."""
         if source := self._find_source(path, saved):
             return source
-        if path not in self._changes.names or self._find_original(path):
+        if path not in self._changes.names or self._changes.original_of(path):
             self.read_log()
         return self._find_source(path, saved)
 

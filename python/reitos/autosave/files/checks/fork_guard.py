@@ -16,13 +16,14 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from reitos.autosave.files import events
-from reitos.autosave.files.checks.outputs import is_below, is_result
+from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common.ignored_paths import is_tools_own
+from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
 
@@ -92,12 +93,11 @@ class ForkGuard:
 
     def check(self, change: Change, has_created: Callable[[str], bool]) -> None:
         """Raises ForkStopped if the fork may not make this change. has_created() knows the fork's own files."""
-        path = events.resolved(change.path, change.kind in (events.WRITE, events.CONNECT))
-        target = events.resolved(change.target, False) if change.target else ""
+        _, path, _, target = change.resolve()
         for each in filter(None, (path, target)):
             if self.is_originals(each):
                 raise ForkStopped(message("fork-stopped", path=shown(each), run=self.original))
-        written = path if change.kind in (events.WRITE, events.CONNECT) else target
+        written = path if change.is_of_content else target
         if not written or _depth(written, self.own) or not is_result(written):
             return
         if self.logs and is_below(written, ForkClaims(self.logs).folder):

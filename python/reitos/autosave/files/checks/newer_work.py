@@ -14,10 +14,9 @@ from dataclasses import dataclass
 from reitos.autosave.files.checks import evidence, outputs, state_files, unsaved_time
 from reitos.autosave.files.checks.evidence import Gather
 from reitos.autosave.files.nodes import FILE, survey
-from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.rewind import list_files
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common import continue_options
-from reitos.state.common.restored import abridged
 from reitos.wording.messages import message
 
 PATHS_MAX = 1000  # of each rank
@@ -31,20 +30,13 @@ class NewerWork:
 
     def describe(self, saved_at: str) -> str:
         """Returns the note of its line in the plan."""
-        return message("savepoint-stale", time=saved_at, files=self._list_files())
+        return message("savepoint-stale", time=saved_at, files=list_files(self.paths))
 
     def describe_plain_start(self, saved_at: str) -> str:
-        return message("savepoint-superseded", time=saved_at, files=self._list_files())
+        return message("savepoint-superseded", time=saved_at, files=list_files(self.paths))
 
     def describe_reversible_start(self, saved_at: str) -> str:
-        return message("savepoint-in-reserve", time=saved_at, files=self._list_files())
-
-    def _list_files(self) -> str:
-        return list_files(self.paths)
-
-
-def list_files(paths: list[str]) -> str:
-    return str(abridged([shown(path) for path in paths]))
+        return message("savepoint-in-reserve", time=saved_at, files=list_files(self.paths))
 
 
 def _find_written(folder: str | None, files: WrittenFiles, since_ns: int, ignored: set[str]) -> list[str]:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from reitos.autosave.files import events
 from reitos.state.common.fingerprints import read
 from reitos.state.common.ignored_paths import TEMPORARY, is_incidental
+from reitos.state.process.moved_folder import is_below
 
 READ_BYTES_MAX = 16 << 20  # per savepoint
 SECOND_NS = 10 ** 9
@@ -42,10 +43,6 @@ class Output(NamedTuple):
         if self.checksum is None:
             return False
         return zlib.crc32(read(path, self.checked_from, self.size)) == self.checksum
-
-
-def is_below(path: str, folder: str) -> bool:
-    return (path + os.sep).startswith(os.path.join(folder, ""))
 
 
 def is_result(path: str) -> bool:

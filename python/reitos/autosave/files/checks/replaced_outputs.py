@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from reitos.autosave.files.checks import evidence, outputs, rewritten
 from reitos.autosave.files.checks.evidence import Gather
-from reitos.autosave.files.checks.outputs import Output, is_below
+from reitos.autosave.files.checks.outputs import Output
 from reitos.autosave.files.nodes import FILE, Node, node_at
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, Changes, Name, Run
 from reitos.autosave.files.rewind import shown
@@ -28,7 +28,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common import file_prefix, fingerprints
 from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopening
-from reitos.state.process.moved_folder import after_arrival
+from reitos.state.process.moved_folder import after_arrival, is_below
 
 HDF5_SIGNATURE = b"\x89HDF"
 NUMBER = re.compile(r"\d+")
@@ -87,18 +87,18 @@ class OwnChanges:
 
     def _has_displaced(self, name: Name) -> bool:
         """Returns whether the run has overwritten, deleted or moved the file, and not only appended to it."""
-        if name.was is None or name.was.kind != FILE:
+        original = self._changes.original_of(name.path)
+        if original is None:
             return False
-        original = self._changes.originals[name.was.inode]
         return bool(original.copy or original.obstacle) or self._has_unlinked(name)
 
     def _has_unlinked(self, name: Name) -> bool:
-        if name.was is None or name.was.kind != FILE:
+        original = self._changes.original_of(name.path)
+        if original is None:
             return False
-        original = self._changes.originals[name.was.inode]
         if name.is_deleted or original.link or original.is_gone:
             return True
-        return self._last_paths.get(name.was.inode, name.path) != name.path
+        return self._last_paths.get(original.node.inode, name.path) != name.path
 
     def _explains_absence(self, path: str, name: Name | None) -> bool:
         folder = os.path.dirname(path)
@@ -163,11 +163,11 @@ def _was_lost_before_rerun(path: str, saved: Output, changes: Changes, log: str)
     name = changes.names.get(path)
     if name is None or name.obstacle or name.is_held or len(changes.runs) < 2:
         return False
-    if name.was is None or name.was.kind != FILE:
+    original = changes.original_of(path)
+    if name.was is None or original is None:
         return not changes.has_run_programs()
     if name.was.mtime_ns <= min(changes.runs):
         return False
-    original = changes.originals[name.was.inode]
     kept = original.copy or original.link
     return not kept or not _is_intact(os.path.join(log, kept), saved, is_log=False)
 

@@ -25,11 +25,12 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from reitos.autosave.files import events
-from reitos.autosave.files.checks.outputs import is_below, is_result
+from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.imports.view import View, delete
 from reitos.state.common import held_files, reach, user_code
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.process import modules, repeated_imports
+from reitos.state.process.moved_folder import is_below
 
 OBJECTS_MAX = 250_000  # that are searched for names
 PARTS_MAX = 50_000  # of one object

@@ -24,18 +24,16 @@ import contextlib
 import os
 import shutil
 import stat
-import time
 
-from reitos.autosave.files.nodes import Node, survey
+from reitos.autosave.files import file_clock
+from reitos.autosave.files.nodes import Node, is_real_folder, survey
 from reitos.autosave.files.views import overlay
 from reitos.state.common.ignored_paths import is_output
-
-CLOCK_OF_FILES = 5  # CLOCK_REALTIME_COARSE, from which files get their times
 
 
 def delete(real: str) -> None:
     """Removes a file, or a folder with its contents."""
-    if os.path.isdir(real) and not os.path.islink(real):
+    if is_real_folder(real):
         shutil.rmtree(real)
     else:
         os.unlink(real)
@@ -63,7 +61,7 @@ class View(overlay.Overlay):
         self.moves: dict[str, str] = {}  # the path that takes the place of a real file, once the code has run
         self.large: dict[str, Node | None] = {}  # the older files that may really change, as they were
         self._bytes_to_move = overlay.COPY_BYTES_MAX  # of older files, which are copied for that
-        self._since_ns = time.clock_gettime_ns(CLOCK_OF_FILES)
+        self._since_ns = file_clock.now()
         self._removed_ns: dict[str, int] = {}  # by path: the real file's ctime when it was hidden
         overlay._real_folder.cache_clear()  # links may have changed since the last restore
 
@@ -172,7 +170,7 @@ class View(overlay.Overlay):
             self._move_created(source, target)
             return
         self.moved.add(target)
-        if os.path.isdir(real) and not os.path.islink(real):
+        if is_real_folder(real):
             super().move(source, target)
             return
         upper = self._to_create_privately(target)

@@ -15,7 +15,6 @@ import os
 from dataclasses import dataclass, field
 
 from reitos.autosave.files.checks.evidence import Gather
-from reitos.autosave.files.checks.outputs import is_below
 from reitos.autosave.files.inputs import file_states
 from reitos.autosave.files.inputs.file_states import DOTENV_NAME, SETTINGS_NAME, FileState
 from reitos.autosave.files.inputs.record import Record
@@ -24,6 +23,7 @@ from reitos.autosave.files.undo_log import HORIZON_NS
 from reitos.resources import job_values
 from reitos.state.common import fingerprints, ignored_paths
 from reitos.state.common.fingerprints import Match
+from reitos.state.process.moved_folder import is_below
 
 COPIES_MIN = 100  # so many equal files with new times show that a data set was copied
 TEMPORARY_FOLDERS = {"/tmp", "/var/tmp", "/dev/shm"}  # noqa: S108 - nothing is created there
@@ -173,10 +173,7 @@ class Comparison:
         name = self._log.names.get(path)
         if name is None or not name.is_database or name.was is None:
             return False
-        if name.obstacle == OTHER_WRITER:
-            return True
-        original = self._log.originals.get(name.was.inode)
-        return name.left == name.was and original is not None and name.left_digest == original.digest != ""
+        return name.obstacle == OTHER_WRITER or self._log.has_same_rows(name)
 
     def _has_changed_during_run(self, path: str) -> bool:
         """Returns whether native code or a child may have written it. A killed run's end is not exact."""

@@ -17,6 +17,7 @@ from reitos.state.common import fingerprints, ignored_paths
 from reitos.state.common.fingerprints import Fingerprint, Match
 from reitos.state.common.user_code import PYTHON_FOLDER, REITOS_FOLDER
 from reitos.state.process import credentials, secret_files
+from reitos.state.process.moved_folder import is_below
 
 SETTINGS_NAME = re.compile(r"\.(ya?ml|json[c5]?|toml|ini|cfg|conf|gin|properties|env)$|/\.env\.[^/]+$", re.I)
 DOTENV_NAME = re.compile(r"\.env$|/\.env\.[^/]+$")
@@ -46,7 +47,7 @@ def is_input_folder(path: str) -> bool:
     inside = os.path.join(path, "")
     if inside.startswith((PYTHON_FOLDER, REITOS_FOLDER)) or NOT_INPUT.search(inside):
         return False
-    if not outputs.is_below(path, os.getcwd()) or os.getcwd() == os.sep:
+    if not is_below(path, os.getcwd()) or os.getcwd() == os.sep:
         if ignored_paths.SYSTEM.match(path) or inside.startswith(("/var/run/", sys.prefix + os.sep)):
             return False
     return outputs.is_result(path)

@@ -13,8 +13,7 @@ from typing import Any
 
 from reitos.autosave.files.inputs import file_states
 from reitos.autosave.files.inputs.file_states import SETTINGS_NAME, SMALL_BYTES, FileState
-from reitos.autosave.files.rewind import shown
-from reitos.state.common.restored import abridged
+from reitos.autosave.files.rewind import list_files
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process.moved_folder import after_move
@@ -57,10 +56,10 @@ def _earlier_inputs(ask: Ask, version: int) -> Iterator[tuple[str, FileState]]:
 def describe_earlier_cells(ask: Ask, parent: int, checked: set[str]) -> list[str]:
     """Returns a notice on the settings files of earlier cells. A time alone is too little to stop a run."""
     try:
-        changed = [shown(path) for path, state in _earlier_inputs(ask, parent)
+        changed = [path for path, state in _earlier_inputs(ask, parent)
                    if path not in checked and not state.has_signature_of(FileState.examine(path))]
     except (Refusal, Closed) as error:
         return [message("configuration-not-checked", why=error)]
     if not changed:
         return []
-    return [message("configuration-changed", files=abridged(sorted(changed)))]
+    return [message("configuration-changed", files=list_files(sorted(changed)))]

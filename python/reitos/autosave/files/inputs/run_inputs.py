@@ -30,12 +30,11 @@ from reitos.autosave.files.inputs.record import Record, Variable, is_secret
 from reitos.autosave.files.inputs.scratch_files import ScratchFiles
 from reitos.autosave.files.inputs.sites import RunningCall, is_read_by_loop
 from reitos.autosave.files.records import Changes
-from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.rewind import list_files
 from reitos.autosave.files.stored import SavedInputs, Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.resources import job_values
 from reitos.state.common import continue_options
-from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable
 from reitos.state.process import moved_folder, packages
 from reitos.wording.messages import message
@@ -210,12 +209,12 @@ class RunInputs:
         found = self._file_changes
         notes: list[str] = []
         if found.sampled:
-            notes.append(message("inputs-sampled", files=abridged(list(map(shown, found.sampled)))))
+            notes.append(message("inputs-sampled", files=list_files(found.sampled)))
         paths = sorted([*found.changed, *found.unchecked, *found.folders])
         if self._keeps_files():
             self._completion.outdated.update(paths)
             if paths:
-                notes.append(message("configuration-changed", files=abridged(list(map(shown, paths)))))
+                notes.append(message("configuration-changed", files=list_files(paths)))
             return notes
         for path in found.changed + found.unchecked:
             del self._saved.files[path]

@@ -17,6 +17,7 @@ import zlib
 from collections.abc import Callable
 
 from reitos.autosave.files.inputs.changed import ChangedInputs
+from reitos.autosave.files.nodes import is_real_folder
 
 COPY_BYTES_MAX = 256 << 20
 BLOCK_BYTES = 1 << 20
@@ -155,7 +156,7 @@ class Overlay:
         if not os.path.lexists(self.to_read(path)):
             raise _error(errno.ENOENT, path)
         upper = self.to_create(path)
-        if os.path.isdir(upper) and not os.path.islink(upper):
+        if is_real_folder(upper):
             shutil.rmtree(upper)
         elif os.path.lexists(upper):
             os.unlink(upper)
@@ -163,8 +164,7 @@ class Overlay:
 
     def is_folder(self, path: str) -> bool:
         """Returns whether the view has a folder at the path. A link to one does not count."""
-        real = self.to_read(path)
-        return os.path.isdir(real) and not os.path.islink(real)
+        return is_real_folder(self.to_read(path))
 
     def remove_file(self, path: str) -> None:
         """Removes a file or a link, and refuses a folder, as os.remove() does."""
@@ -226,9 +226,10 @@ class Overlay:
             if contents is None:
                 self.unknown.add(path)
             if contents is not None or not os.path.lexists(path):
-                self._write(path, contents or b"")
+                self.write(path, contents or b"")
 
-    def _write(self, path: str, contents: bytes) -> None:
+    def write(self, path: str, contents: bytes) -> None:
+        """Gives a file these contents in the view, and makes its folders there."""
         os.makedirs(self._upper + os.path.dirname(path), exist_ok=True)
         with open(self._upper + path, "wb") as file:
             file.write(contents)
@@ -245,7 +246,7 @@ class Overlay:
             if name.endswith("/"):
                 os.mkdir(self._upper + path)
             else:
-                self._write(path, b"")
+                self.write(path, b"")
                 self.unknown.add(path)
 
     def hide_outputs(self, paths: list[str]) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from reitos.autosave.checking.reach.obstacles import Inexact
 from reitos.autosave.files.checks import evidence, state_files, unsaved_time
 from reitos.autosave.files.checks.outputs import Outputs
+from reitos.autosave.files.rewind import list_files
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.frames import progress
@@ -492,13 +493,13 @@ class Execution:
 
     def _check_outputs(self, written: Written, reopening: open_files.Reopening) -> list[str]:
         """Returns a notice if an earlier output is still not as it was at the savepoint."""
-        from reitos.autosave.files.checks import newer_work, replaced_outputs
+        from reitos.autosave.files.checks import replaced_outputs
         if continue_options.KEEP_FILES in continue_options.chosen() or not self._files.may_have_run_on:
             return []
         unreturned = replaced_outputs.find_unreturned(written, self._files, reopening)
         deviations.files_may_differ |= bool(unreturned or self.changed_outputs)
         unnamed = sorted(unreturned - self.changed_outputs)
-        return [message("outputs-not-returned", files=newer_work.list_files(unnamed))] if unnamed else []
+        return [message("outputs-not-returned", files=list_files(unnamed))] if unnamed else []
 
     def standing(self) -> Standing:
         """Returns what return_to() needs, should the next savepoint be withdrawn."""
