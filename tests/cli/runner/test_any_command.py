@@ -56,6 +56,7 @@ import os, subprocess, sys
 print(sys.argv, sys.orig_argv, sys.path, sys.flags.optimize, sys.warnoptions, sys.executable, input())
 print(__file__, __name__, __package__, __spec__ and __spec__.name, __doc__, sorted(globals()), type(__loader__))
 os.environ.pop("REITOS_STATE_AUTOSAVE", "")
+os.environ.pop("REITOS_WRITES", "")
 print(sorted(os.environ.items()), getattr(sys, "customized", 0), sys.modules["sitecustomize"].__file__)
 subprocess.run([sys.executable, "child.py"])
 def fail(): 1 / 0

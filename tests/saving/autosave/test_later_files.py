@@ -146,6 +146,7 @@ CLEAN_UPS = {
     "removes": "shutil.rmtree(folder)",
     "overwrites": "open(folder + '/check', 'w').close()",
     "child_removes": "subprocess.run(['rm', '-r', folder])",
+    "heartbeat_sees_it": "subprocess.run(f'rm -r {folder}; sleep 1', shell=True)",
 }
 
 

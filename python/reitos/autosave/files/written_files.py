@@ -17,6 +17,7 @@ The same events let later_files.py keep what a continued or paused cell would de
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import functools
 import glob
 import hashlib
@@ -148,6 +149,7 @@ class WrittenFiles:
         self._later = LaterFiles(notices, self._before_keeping)
         self._space = UndoSpace(glob.escape(self._root) + "/*/*")
         self._is_watching = False
+        self._context = contextvars.Context()  # the cell's, by which ipykernel knows where a notice belongs
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self._space.budget = message.get("undo_budget", UNLIMITED)
@@ -294,6 +296,7 @@ class WrittenFiles:
                 for path in events.open_databases():
                     self._record(Change(events.CONNECT, path))
             self._is_watching = True
+            self._context = contextvars.copy_context()
             self._configure()
         _state.watch_writes(self._on_event)
         native_writes.watcher = self._native_write
@@ -729,8 +732,8 @@ class WrittenFiles:
             with self._exclusive():
                 self._heartbeat_is_set = False
                 self._set_heartbeat()
-                self._collect()
-                self._find_other_writers()
+                self._context.copy().run(self._collect)
+                self._context.copy().run(self._find_other_writers)
                 if self.stop:
                     _state.call_in_main_thread(self._stop_users_code)
                 of_children = self._children.find_open()
