@@ -159,9 +159,10 @@ def test_host_without_the_undo_log(nb):
     assert numbers(nb) == [*range(12)]
 
 
-def test_file_of_another_process_is_named(nb):
+def test_file_of_a_child_process_returns(nb):
     nb.run_until_killed(LOOP + "os.system(f'echo {i} >> out/a')" + CUE)
-    assert "because of out/a (written by native code or another" in nb.shown(nb.run("%reitos continue"))
+    assert "NOT" not in nb.shown(nb.run("%reitos continue"))
+    assert numbers(nb) == [*range(12)]
 
 
 def test_changed_input_is_refused(nb):

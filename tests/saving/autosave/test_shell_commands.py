@@ -162,7 +162,8 @@ def test_running_the_cell_again_starts_over_and_releases_the_child(nb):
 @pytest.mark.parametrize("setting", ["", pytest.param("PYTHONPATH=~/a:. ", marks=pytest.mark.extended)])
 def test_program_sees_what_it_sees_in_jupyter(nb, setting):
     (nb.folder / "probe.py").write_text(
-        "import os, sys\nprint(sys.argv, sys.path, sys.stdout.isatty(), sorted(os.environ.items()))\n"
+        "import os, sys\nos.environ.pop('REITOS_WRITES')  # each run has its own journal\n"
+        "print(sys.argv, sys.path, sys.stdout.isatty(), sorted(os.environ.items()))\n"
         "print('reitos' in sys.modules)\nwhile True: raise KeyError(1)")
     line = f"{setting}python probe.py 'x y'"
     protected = nb.run(f"!{line}\nprint(_exit_code)")
