@@ -104,7 +104,7 @@ static uintptr_t find_hook(const char *name)
 
 struct library {
     char name[PATH_MAX];
-    uintptr_t base;
+    uintptr_t base, end;
     uintptr_t read_only_start, read_only_end; /* the pages that the loader has protected */
     const Elf64_Dyn *dynamic;                 /* NULL if the library is left alone */
     size_t position;                          /* in the loader's list, from 1 */
@@ -161,6 +161,18 @@ static void hook_table(const struct library *l, const Elf64_Rela *table, size_t 
     }
 }
 
+/* Returns whether the library defines a function that the hooks call. A preloaded one may implement
+ * it by opening a file, as libfaketime does for the clock, and hooking that would recurse. */
+static bool serves_hooks(const struct library *l, void *handle)
+{
+    static const char *const called[] = {"open64", "openat64", "fopen64", "fstat64",
+                                         "getcwd", "readlink", "getpid",  "clock_gettime"};
+    for (size_t i = 0; i < sizeof called / sizeof *called; i++)
+        if ((uintptr_t)dlsym(handle, called[i]) - l->base < l->end - l->base)
+            return true;
+    return false;
+}
+
 static void hook_library(const struct library *l)
 {
     /* dlopen() waits for a thread that is still relocating the library, and keeps it loaded. */
@@ -168,7 +180,8 @@ static void hook_library(const struct library *l)
     if (!handle)
         return;
     struct link_map *map;
-    if (dlinfo(handle, RTLD_DI_LINKMAP, &map) == 0 && (const void *)map->l_ld == l->dynamic) {
+    if (dlinfo(handle, RTLD_DI_LINKMAP, &map) == 0 && (const void *)map->l_ld == l->dynamic &&
+        !serves_hooks(l, handle)) {
         hook_table(l, find_table(l, DT_JMPREL), 0, find_value(l, DT_PLTRELSZ));
         /* The first DT_RELACOUNT relocations, which are most of them, have no symbol. */
         hook_table(l, find_table(l, DT_RELA), find_value(l, DT_RELACOUNT),
@@ -183,19 +196,6 @@ static bool is_left_alone(const char *name)
         return true;
     /* Two copies of this extension would call each other for ever. */
     return strstr(name, "/libpython3") || strstr(name, "/libreitos-") || strstr(name, "/_state.");
-}
-
-/* Returns whether a segment has a function that the hooks call. A preloaded library may implement
- * one by opening a file, as libfaketime does for the clock, and hooking that would recurse. */
-static bool serves_hooks(uintptr_t start, size_t size)
-{
-    const uintptr_t called[] = {(uintptr_t)open,   (uintptr_t)openat,       (uintptr_t)fopen,
-                                (uintptr_t)fstat,  (uintptr_t)getcwd,       (uintptr_t)readlink,
-                                (uintptr_t)getpid, (uintptr_t)clock_gettime};
-    for (size_t i = 0; i < sizeof called / sizeof *called; i++)
-        if (called[i] - start < size)
-            return true;
-    return false;
 }
 
 /* A callback of dl_iterate_phdr(). Describes the first library that has not been visited. */
@@ -214,10 +214,8 @@ static int find_next(struct dl_phdr_info *info, size_t size, void *ret)
     for (size_t i = 0; i < info->dlpi_phnum; i++) {
         const ElfW(Phdr) *segment = &info->dlpi_phdr[i];
         uintptr_t start = l->base + segment->p_vaddr;
-        if (segment->p_type == PT_LOAD && serves_hooks(start, segment->p_memsz)) {
-            l->dynamic = NULL;
-            break;
-        }
+        if (segment->p_type == PT_LOAD) /* they are in ascending order */
+            l->end = start + segment->p_memsz;
         bool is_this_extension = start == (uintptr_t)_DYNAMIC;
         if (segment->p_type == PT_DYNAMIC && !is_this_extension && !is_left_alone(l->name))
             l->dynamic = (const Elf64_Dyn *)start;
