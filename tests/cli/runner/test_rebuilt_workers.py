@@ -175,6 +175,13 @@ def test_pipeline_or_wrapper_continues_exactly(cli, name):
     assert_continues_exactly(cli, pipelines.EXACT[name])
 
 
+def test_loop_in_the_compiler_of_a_jit_takes_no_savepoint(cli):
+    """Like Numba's dispatcher, the native object names one function and enters another."""
+    write(cli, pipelines.EXACT["native decorator"] + "main.__wrapped__ = lambda: None\n")
+    run(cli, -signal.SIGKILL)
+    assert run(cli)[0].startswith("step 0")
+
+
 def assert_keeps_its_steps(cli, program, notice):
     write(cli, program)
     cli.env["REITOS_TEST_BUSY_S"] = "0.5"

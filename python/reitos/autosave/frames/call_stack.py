@@ -141,7 +141,7 @@ def _is_driven(caller: Level, frame: types.FrameType) -> bool:
         if name == type(frame_reader.value_of(frame, "self")).__name__:
             return True
         return not any(isinstance(inner, ast.Call) and inner is not node for inner in ast.walk(node))
-    return not caller.stack().calls_directly(frame) and caller.stack().calls_wrapper()
+    return not caller.stack().calls_directly(frame) and caller.stack().calls_wrapper(frame)
 
 
 def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -> None:

@@ -206,15 +206,21 @@ class Stack:
         # While a bound method runs, the interpreter may put the receiver in its slot.
         return any(called is value for value in _first_argument(callee))
 
-    def calls_wrapper(self) -> bool:
+    def calls_wrapper(self, entered: types.FrameType) -> bool:
         """Returns whether the running call, which must be a native one, is of a decorator's object.
 
-        Such an object has `__wrapped__`, like those of wrapt and lru_cache(). It calls one function once.
+        Such an object has `__wrapped__`, like those of wrapt and lru_cache(). The frame that it has `entered`
+        is the wrapped function's, or gets that function as an argument. A JIT's object, as Numba's, enters its
+        compiler instead, whose loops must take no savepoint.
         """
         [called] = self._read_slot() or self._read_slot()
         while type(called) in (types.MethodType, functools.partial):
             called = called.func if type(called) is functools.partial else called.__func__
-        return inspect.getattr_static(called, "__wrapped__", None) is not None
+        if inspect.getattr_static(called, "__wrapped__", None) is None:
+            return False
+        wrapped, code = called.__wrapped__, entered.f_code
+        arguments = (value_of(entered, name) for name in code.co_varnames[:code.co_argcount])
+        return _code_of(wrapped) is code or any(argument is wrapped for argument in arguments)
 
 
 def _code_of(called: Any) -> types.CodeType | None:

@@ -79,6 +79,11 @@ class RestoredLoaderIterator:
         """Returns how many batches the pass has delivered, also before the savepoint."""
         return self._forgotten + len(self._fingerprints) if self._live is None else int(self._live._num_yielded)
 
+    @property
+    def _num_yielded(self) -> int:
+        """Programs read this field of PyTorch's iterator for their own checkpoints."""
+        return self.count_batches()
+
     def replay(self) -> None:
         """Repeats the finished tasks now, if there are any left to repeat."""
         if self.count_batches():
