@@ -164,6 +164,8 @@ REPLACE(int, posix_spawnp,
     return start_program(&(struct start){SPAWNP, name, argv, -1, pid, actions, attributes}, env);
 }
 
+/* Two libraries compile this file, and clang-tidy 14 misses va_start() when it reads it again. */
+/* NOLINTBEGIN(clang-analyzer-valist.Uninitialized) */
 static int execute_list(enum starter starter, const char *path, char *first, va_list rest,
                         bool has_env)
 {
@@ -177,6 +179,7 @@ static int execute_list(enum starter starter, const char *path, char *first, va_
     }
     return execute(starter, path, argv, has_env ? va_arg(rest, char **) : environ);
 }
+/* NOLINTEND(clang-analyzer-valist.Uninitialized) */
 
 #define REPLACE_LIST(name, starter, has_env)                            \
     REPLACE(int, name, (const char *path, char *first, ...))            \
