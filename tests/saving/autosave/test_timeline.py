@@ -97,6 +97,7 @@ def test_going_back_in_a_finished_run_keeps_its_variables_and_files(nb):
         assert (nb.folder / ".after-savepoint" / name).read_text() == "first 8"
     collect_garbage(nb)
     assert earlier < {each["version"] for each in nb.timeline()}
+    assert "(tag before-going-back)" in notice, notice
     version = re.search(r"stay in version (\d+) \(tag before-going-back\)", notice)[1]
     nb.run(f"%reitos checkout {version}")
     assert nb.value("seen") == str(steps("first", 9))

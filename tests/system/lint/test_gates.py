@@ -138,7 +138,7 @@ def test_allowed_includes(tree):
 
 def test_allow_list_cannot_permit_a_cycle(tree):
     script = tree / "scripts/lint/layers.py"
-    script.write_text(script.read_text().replace('"base": ""', '"base": "store"'))
+    script.write_text(script.read_text().replace('"base": "', '"base": "store '))
     status, output = gate(tree, "layers.py")
     assert status == 1 and "base may not depend on store" in output
 
