@@ -38,7 +38,7 @@ def write(log, file, text, mode):
 def undo(file, logs):
     """Returns the obstacles, and the texts of the files by name."""
     changes = merge([(log.folder, log.changes) for log in logs])
-    plan = StepFinder(changes, logs[0].folder, {}, lambda: False).run()
+    plan = StepFinder(changes, logs[0].folder, {}).run()
     Rewind(plan, changes, logs[0].folder, lambda change: None).run()
     texts = {path.name: path.read_text() for path in file.parent.rglob("*") if path.is_file()}
     return list(plan.obstacles.values()), texts

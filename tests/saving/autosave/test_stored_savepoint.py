@@ -28,8 +28,8 @@ def test_cell_has_the_released_keys_and_reads_back():
     assert list(record) == ["frames", "where", "clocks", "includes", "inputs", "amendments", "checked_classes",
                             "transcript", "witnessed", "work", "workers", "written"]
     assert list(record["inputs"]) == ["record", "contents", "arguments", "job", "packages", "scratch"]
-    assert list(record["written"]) == ["log", "time_ns", "final", "signatures", "first", "removed", "outputs",
-                                       "host", "delays", "seconds", "loss_name", "attempts"]
+    assert list(record["written"]) == ["log", "time_ns", "final", "signatures", "first", "removed", "revised",
+                                       "outputs", "host", "delays", "seconds", "loss_name", "attempts"]
     assert SavedCell.from_record(record) == saved
     written.later = {"gaps": [], "inodes": []}
     assert saved.to_record()["written"]["later"] == written.later
