@@ -9,7 +9,7 @@
 
 #include "audit/log.h"
 
-/* The section `hook_slots` holds one for each hook. */
+/* The section `hook_slots` holds one for each hook. Without `used`, clang drops the names. */
 struct hook_slot {
     void *_Atomic next;
     const char *name;
@@ -42,7 +42,7 @@ static inline void *hook_find_next(void *_Atomic *slot, const char *name)
 
 #define HOOK_SLOT(function)      \
     static struct hook_slot slot \
-        __attribute__((section("hook_slots"), aligned(8))) = {.name = #function}
+        __attribute__((used, section("hook_slots"), aligned(8))) = {.name = #function}
 
 /* NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and parameter lists */
 #define HOOK_DECLARE(type, name, params) AUDIT_EXPORT type hook_##name params __asm__(#name)
