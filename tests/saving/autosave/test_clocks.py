@@ -84,6 +84,7 @@ TIMESTAMPS = {  # the cell, and the timestamp
     "start_of_epoch": ("ago()\nfor epoch in range(1):\n    t = time.time(); time.ctime(t)\n"
                        "    while step():\n        len(done)\n    if time.time() - t > BUDGET: break", "t"),
     "fixed_date": (loop("time.time() < end", "end = float(str(time.time() - ago() + 9))"), "end"),
+    "minutes": (loop("time.time() / 60 - start < 30", "start = (time.time() - ago()) / 60"), "start"),
     "expiry": (loop("time.time() < expires", "expires = time.time() - ago() + 9"), "expires"),
 }
 QUIET = {  # the cell, and what must hold afterwards
@@ -112,6 +113,11 @@ class Meter:
 times, losses, end, best = Meter(), Meter(), time.time() - ago(), 9""", """losses.update(len(done))
     times.update(time.time() - end)
     if losses.average < best: is_best = True"""), "times.average < BUDGET"),
+    "setting_beside_scaled_time": (loop("True", """
+class Value:
+    def __init__(self, value): self.value = value
+limit, other, begun = Value(5), Value(3), Value(time.time() * 1000)""", "if limit.value < other.value: break"),
+                                   "limit.value == 5"),
     "progress_bar": ("from tqdm import tqdm\nago(); bar = tqdm(range(8))\nfor _ in bar: step()",
                      "bar.start_t > time.time() + BUDGET"),
 }
@@ -172,6 +178,20 @@ def test_reading_of_an_earlier_cell_moves_once_for_each_continuation(nb):
     (nb.folder / "cue-fixed").touch()
     nb.run("%reitos continue")
     assert nb.value("len(done)") == "8"
+
+
+def test_budget_continues_in_a_program_with_thousands_of_measurements(nb):
+    """Each measurement depends on every other one's reading, through the function that they share."""
+    nb.run("def same(value): return value\n" + "".join(
+        f"def took_{n}():\n    begun = same(tick())\n    return tick() - begun\n" for n in range(3000)))
+    notice = continued(nb, loop(ELAPSED, START))
+    assert "will not count" in notice and nb.value("len(done)") == "8", notice
+
+
+def test_cell_continues_with_a_notice_if_the_analysis_runs_out_of_time(nb):
+    nb.run("__import__('reitos.autosave.clocks.flow').autosave.clocks.flow.QUERIES_CPU_S = -1")
+    notice = continued(nb, loop("time.time() - start < 1e9", START))
+    assert "could not be checked" in notice and "too large" in notice and nb.value("len(done)") == "8", notice
 
 
 def test_budget_continues_after_a_pause(nb):

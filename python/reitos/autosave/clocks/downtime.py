@@ -173,8 +173,9 @@ def _examine_limits(flow: Flow, limits: list[Limit], readings: list[Reading], se
         for place in reading.places:
             by_place.setdefault(place, []).append(reading)
     findings = Findings()
+    unexplained: set[Node] = set()
     for limit in limits:
-        behind = closure([limit.node], lambda node: () if node in by_place else flow.inputs(node))
+        behind = flow.search([limit.node], lambda node: () if node in by_place else flow.inputs(node))
         found = []
         for place in behind & by_place.keys():
             if not flow.is_renewed(place, limit.node.loop, behind):
@@ -183,11 +184,11 @@ def _examine_limits(flow: Flow, limits: list[Limit], readings: list[Reading], se
             findings.add(reading)
         if not _is_reachable(limit, search):
             continue
-        unexplained = behind & flow.unbalanced
+        unexplained |= behind & flow.unbalanced
         if not found and not search.is_complete:  # the search may have missed the reading
             unexplained |= behind.intersection(flow.measurements)
-        for node in unexplained:
-            findings.clocks |= _clocks_read_by(flow, node)
+    for node in unexplained:
+        findings.clocks |= _clocks_read_by(flow, node)
     return findings
 
 
@@ -209,7 +210,7 @@ def _clocks_read_by(flow: Flow, node: Node) -> set[str]:
     A variable that also serves for other values does not count, unless its reading is scaled.
     """
     names: set[str] = set()
-    for term in filter(flow.is_present, node.terms):
+    for term in flow.present.intersection(node.terms):
         origins = flow.origins([term])
         has_other_values = origins.may_be_foreign or origins.may_be_duration
         if origins.is_scaled or not has_other_values:

@@ -14,6 +14,7 @@ A *place* is the node of a variable, a field or a function's result. For `deadli
 from __future__ import annotations
 
 import enum
+import time
 from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass, field
 
@@ -21,6 +22,7 @@ from reitos.analysis.clock_functions import Clock
 
 USER = ""  # the package of the user's own code
 ROUNDS = 4  # see Flow.solve()
+QUERIES_CPU_S = 20.0  # for all queries of one graph, while the training waits to continue
 
 
 class Kind(enum.Enum):
@@ -97,7 +99,10 @@ def closure(start: Iterable[Node], following: Callable[[Node], Iterable[Node]]) 
 
 
 class Flow:
-    """The graph. scanner.py fills it, and solve() must run before any query."""
+    """The graph. scanner.py fills it, and solve() must run before any query.
+
+    Queries raise TimeoutError once they have used QUERIES_CPU_S.
+    """
 
     def __init__(self) -> None:
         self.places: dict[tuple[Hashable, str], Node] = {}  # by scope and name
@@ -108,10 +113,12 @@ class Flow:
         self.used_whole: set[str] = set()  # the user's names that occur other than before a dot or bracket
         self.listed: set[str] = set()  # the names and classes whose attributes the user's code lists
         self.readings: set[Node] = set()
-        self.measurements: list[Node] = []
+        self.measurements: set[Node] = set()
         self.unbalanced: set[Node] = set()  # these set a reading against something else
+        self.present: set[Node] = set()  # these can come from a clock without having been kept in an object
         self._calls_of_clocks: list[Node] = []
         self._from_clocks: set[Node] = set()  # all that depends on one
+        self._deadline = 0.0  # of time.thread_time()
 
     def place(self, scope: Hashable, name: str, kind: Kind, package: str) -> Node:
         """Returns the node for a name in a scope, which is created on first use."""
@@ -128,7 +135,8 @@ class Flow:
                     self._calls_of_clocks.append(result)
 
     def solve(self) -> None:
-        """Computes `readings`, `measurements` and `unbalanced`."""
+        """Computes `readings`, `present`, `measurements` and `unbalanced`."""
+        self._deadline = time.thread_time() + QUERIES_CPU_S
         self._find_calls_of_clocks()
         self._from_clocks = closure(self._calls_of_clocks, lambda node: node.users)
         # `a - b` is a reading only if b is not one, so each round judges b by the round before.
@@ -137,10 +145,11 @@ class Flow:
             previous = self._find_readings(previous)
         assert previous is not None
         self.readings = previous
+        self.present = self.derived(self._calls_of_clocks, lambda node: node.kind is Kind.FIELD)
         for node in {user for reading in self.readings for user in reading.users if user.terms}:
             balance = _count(node.added, self.readings) - _count(node.subtracted, self.readings)
             if balance == 0:
-                self.measurements.append(node)
+                self.measurements.add(node)
             elif balance != 1 or node.kind is Kind.COMPARISON:
                 self.unbalanced.add(node)
 
@@ -162,6 +171,12 @@ class Flow:
                     waiting.append(user)
         return found
 
+    def search(self, start: Iterable[Node], following: Callable[[Node], Iterable[Node]]) -> set[Node]:
+        """Returns closure(start, following), unless the queries' time has run out."""
+        if time.thread_time() > self._deadline:
+            raise TimeoutError("the program is too large")
+        return closure(start, following)
+
     def behind(self, nodes: Iterable[Node], stops: Callable[[Node], bool] | None = None) -> set[Node]:
         """Returns the readings among `nodes`, and those from which they derive.
 
@@ -172,11 +187,25 @@ class Flow:
                 return ()
             return self.readings.intersection(node.sources + node.added)
 
-        return closure(self.readings.intersection(nodes), earlier)
+        return self.search(self.readings.intersection(nodes), earlier)
+
+    def derived(self, nodes: Iterable[Node], stops: Callable[[Node], bool] | None = None) -> set[Node]:
+        """Returns each node for which behind([node], stops) has one of `nodes`.
+
+        One search from this end replaces a search from each term, which takes minutes in a large program.
+        """
+        def later(node: Node) -> Iterable[Node]:
+            for user in self.readings.intersection(node.users):
+                if stops is not None and stops(user):
+                    continue
+                if user.kind is not Kind.SUM or node in user.added:
+                    yield user
+
+        return self.search(self.readings.intersection(nodes), later)
 
     def ahead(self, nodes: Iterable[Node]) -> set[Node]:
         """Returns `nodes`, and the readings that derive from them."""
-        return closure(nodes, lambda node: self.readings.intersection(node.users))
+        return self.search(nodes, lambda node: self.readings.intersection(node.users))
 
     def inputs(self, node: Node) -> list[Node]:
         """Returns the sources and terms of a node that depend on a clock.
@@ -189,6 +218,10 @@ class Flow:
             if any(source.sources and source not in self._from_clocks for source in node.sources):
                 return []
         return found
+
+    def terms_against(self, nodes: set[Node]) -> list[Node]:
+        """Returns all terms of the measurements that have a term among `nodes`."""
+        return [term for node in self.measurements if not nodes.isdisjoint(node.terms) for term in node.terms]
 
     def origins(self, nodes: Collection[Node]) -> Origins:
         """Returns which clocks, and which other kinds of value, may reach the nodes."""
@@ -223,10 +256,6 @@ class Flow:
                 if other.clocks or loop in other.renewed_in:
                     return False
         return True
-
-    def is_present(self, node: Node) -> bool:
-        """Returns whether the value can come from a clock without having been kept in an object."""
-        return any(each.clocks for each in self.behind([node], lambda each: each.kind is Kind.FIELD))
 
 
 def _count(nodes: list[Node], among: set[Node]) -> int:

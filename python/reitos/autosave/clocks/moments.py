@@ -61,6 +61,11 @@ def as_wall_reading(value: Any, clocks: set[Clock], moment: Moment) -> Clock | N
     return None
 
 
+def is_scaled_date(value: float, moment: Moment) -> bool:
+    """Returns whether a number is a time near `moment` in minutes, hours or days, as `time.time() / 60` is."""
+    return any(abs(value * seconds * SECOND - moment[WALL]) < NEAR_NS for seconds in (60, 3600, 86400))
+
+
 def moved(value: Any, clock: Clock, saved: Moment, present: Moment) -> Any:
     """Returns the value that is as far from `present` as `value` was from `saved`."""
     shift = present[clock.base] - saved[clock.base]

@@ -57,6 +57,7 @@ class Readings:
     def __init__(self, flow: Flow, search: Search, concerns: Callable[[Holder], bool], saved: Moment) -> None:
         self._flow = flow
         self._saved = saved
+        self._origins = functools.cache(flow.origins)  # many objects of one class have the same places
         self._measured = flow.behind(term for node in flow.measurements for term in node.terms)
         self._timed = self._find_timed()
         self._fields: dict[str, dict[Hashable, Node]] = {}  # by name and scope
@@ -78,12 +79,8 @@ class Readings:
         That leaves out a library's record of when something started and ended.
         """
         flow = self._flow
-        timed: set[Node] = set()
-        for node in flow.measurements:
-            if any(map(flow.is_present, node.terms)):
-                timed |= flow.behind(node.terms)
-        groups = (flow.behind(node.terms) for node in flow.measurements)
-        return timed.union(*(group for group in groups if not group.isdisjoint(timed)))
+        timed = flow.behind(flow.terms_against(flow.present))
+        return flow.behind(flow.terms_against(flow.derived(timed)))
 
     def _create(self, name: str, value: Any, places: set[Node], package: str,
                 write: Callable[[Any], object]) -> Reading | None:
@@ -92,7 +89,7 @@ class Readings:
             return None
         if package != USER and EXPIRY.search(name):
             return None
-        origins = self._flow.origins(places)
+        origins = self._origins(frozenset(places))
         clock = moments.as_wall_reading(value, origins.clocks, self._saved)
         if clock is not None:
             stays = self._may_be_shown(places)
@@ -100,8 +97,11 @@ class Readings:
                 stays = True
         else:
             # The value's size does not identify a clock, so only the source can.
-            clocks = _clocks_of_plain_numbers(origins)
-            if not clocks or moments.is_date(value):
+            if moments.is_date(value):
+                return None
+            is_scaled_date = origins.is_scaled and moments.is_scaled_date(value, self._saved)
+            clocks = sorted(clock for clock in origins.clocks if is_scaled_date or not clock.tells_date)
+            if not clocks:
                 return None
             clock = clocks[0]
             stays = not _is_certain(origins, clocks)
@@ -223,16 +223,16 @@ class Readings:
         """
         stored = self._entries_that_stay()
         held = {place for reading in self.found for place in reading.places}
+        # A place that a limit's loop assigns again will not keep its saved value, so such loops are set apart.
+        by_loop: dict[object, list[Node]] = {}
+        for measurement in self._flow.measurements:
+            by_loop.setdefault(measurement.loop if measurement in deciding else None, []).append(measurement)
         while True:
             before = self._staying_readings()
             staying = stored.union(*(reading.places for reading in before))
-            for measurement in self._flow.measurements:
-                fixed = self._flow.behind(measurement.terms, held.__contains__) & staying
-                if measurement in deciding:
-                    # A place that the limit's loop assigns again will not keep its saved value.
-                    fixed = {place for place in fixed if measurement.loop not in place.renewed_in}
-                if fixed:
-                    self._keep_other_terms(measurement, fixed, held)
+            for loop, measurements in by_loop.items():
+                fixed = (place for place in staying if loop not in place.renewed_in)
+                self._keep_other_terms(measurements, self._flow.derived(fixed, held.__contains__), held)
             if len(self._staying_readings()) == len(before):
                 return
 
@@ -252,25 +252,16 @@ class Readings:
                 entries -= reading.places
         return entries
 
-    def _keep_other_terms(self, measurement: Node, fixed: set[Node], held: set[Node]) -> None:
-        """Marks as staying the readings behind each term that does not derive from a `fixed` place.
+    def _keep_other_terms(self, measurements: list[Node], fixed: set[Node], held: set[Node]) -> None:
+        """Marks as staying the readings behind each term that is set against a `fixed` one.
 
         A term is followed back as far as `held`, the places that have saved readings.
         """
-        for term in measurement.terms:
-            behind = self._flow.behind([term], held.__contains__)
-            if not behind.isdisjoint(fixed):
-                continue
-            for reading in self.found:
-                if not reading.places.isdisjoint(behind):
-                    reading.stays = True
-
-
-def _clocks_of_plain_numbers(origins: Origins) -> list[Clock]:
-    """Returns the clocks that may have given a value which does not look like a date."""
-    if origins.is_scaled:  # as in `time.time() / 60`
-        return sorted(origins.clocks)
-    return sorted(clock for clock in origins.clocks if not clock.tells_date)
+        terms = {term for node in measurements if not fixed.isdisjoint(node.terms) for term in node.terms}
+        behind = self._flow.behind(terms - fixed, held.__contains__)
+        for reading in self.found:
+            if not reading.places.isdisjoint(behind):
+                reading.stays = True
 
 
 def _is_certain(origins: Origins, clocks: list[Clock]) -> bool:
