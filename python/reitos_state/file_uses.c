@@ -267,6 +267,15 @@ static PyObject *hooking(PyObject *module, PyObject *function)
     return PyCFunction_New(&wrapper, function);
 }
 
+static PyObject *lead_changes_to(PyObject *Py_UNUSED(module), PyObject *handle)
+{
+    void *library = PyLong_AsVoidPtr(handle);
+    if (PyErr_Occurred())
+        return NULL;
+    open_hooks_lead_to(library);
+    Py_RETURN_NONE;
+}
+
 static PyMethodDef functions[] = {
     {"watch_uses", watch_uses, METH_VARARGS, "see file_uses.h"},
     {"take_uses", take_uses, METH_O, "see file_uses.h"},
@@ -274,6 +283,7 @@ static PyMethodDef functions[] = {
     {"mute_workers", mute_workers, METH_VARARGS, "see file_uses.h"},
     {"join_owner", join_owner, METH_VARARGS, "see file_uses.h"},
     {"hooking", hooking, METH_O, "see file_uses.h"},
+    {"lead_changes_to", lead_changes_to, METH_O, "see file_uses.h"},
     {0},
 };
 

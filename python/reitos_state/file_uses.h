@@ -18,6 +18,7 @@
  *   mute_workers(origin)            Stops their reports of reads, until the next watch_uses().
  *   join_owner(segment, origin, packages)  Makes this spawned process a worker.
  *   hooking(function)               Returns a wrapper that first hooks any new libraries.
+ *   lead_changes_to(handle)         Calls open_hooks_lead_to().
  *
  * A spawned worker loads these functions alone, as the module `_file_uses` of the same file. */
 #ifndef REITOS_STATE_FILE_USES_H

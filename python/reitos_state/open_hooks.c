@@ -20,6 +20,12 @@
 #define IS_IMPORT(type) false
 #endif
 
+static void *observer; /* the handle of libreitos-audit.so, if it was loaded too late to interpose */
+static int (*next_open)(const char *, int, ...) = open;
+static int (*next_openat)(int, const char *, int, ...) = openat;
+static FILE *(*next_fopen)(const char *, const char *) = fopen;
+static int (*next_rename)(const char *, const char *) = rename;
+
 /* ---- the hooks; any thread ---- */
 
 static int opened(int fd, int folder, const char *path, int flags)
@@ -40,7 +46,7 @@ static int hook_open(const char *path, int flags, ...)
     va_start(rest, flags);
     mode_t mode = takes_mode(flags) ? va_arg(rest, mode_t) : 0;
     va_end(rest);
-    return opened(open(path, flags, mode), AT_FDCWD, path, flags);
+    return opened(next_open(path, flags, mode), AT_FDCWD, path, flags);
 }
 
 static int hook_openat(int folder, const char *path, int flags, ...)
@@ -49,12 +55,12 @@ static int hook_openat(int folder, const char *path, int flags, ...)
     va_start(rest, flags);
     mode_t mode = takes_mode(flags) ? va_arg(rest, mode_t) : 0;
     va_end(rest);
-    return opened(openat(folder, path, flags, mode), folder, path, flags);
+    return opened(next_openat(folder, path, flags, mode), folder, path, flags);
 }
 
 static FILE *hook_fopen(const char *path, const char *mode)
 {
-    FILE *file = fopen(path, mode);
+    FILE *file = next_fopen(path, mode);
     if (!file)
         return NULL;
     enum file_use use = mode[0] == 'a' ? USE_APPEND : USE_WRITE;
@@ -74,10 +80,22 @@ static DIR *hook_opendir(const char *path)
 
 static int hook_rename(const char *from, const char *to)
 {
-    int rc = rename(from, to);
+    int rc = next_rename(from, to);
     if (rc == 0)
         file_uses_report(USE_WRITE, AT_FDCWD, to, -1);
     return rc;
+}
+
+/* Returns the address of the observer's function, if that changes a file and has no hook here. */
+static uintptr_t find_in_observer(const char *name)
+{
+    static const char names[] = " creat creat64 link linkat mkdir mkdirat mkstemp mkstemp64 remove "
+                                "renameat renameat2 rmdir symlink truncate truncate64 unlink "
+                                "unlinkat ";
+    char word[16];
+    if (!observer || snprintf(word, sizeof word, " %s ", name) >= (int)sizeof word)
+        return 0;
+    return strstr(names, word) ? (uintptr_t)dlsym(observer, name) : 0;
 }
 
 /* Returns the address of the hook for a function of the C library, or 0. */
@@ -97,7 +115,7 @@ static uintptr_t find_hook(const char *name)
         for (const char *const *each = hooks[i].names; *each; each++)
             if (**each == name[0] && (*each)[1] == name[1] && !strcmp(*each, name))
                 return hooks[i].hook;
-    return 0;
+    return find_in_observer(name);
 }
 
 /* ---- installing them ---- */
@@ -236,4 +254,15 @@ void open_hooks_refresh(void)
         if (next.dynamic)
             hook_library(&next);
     }
+}
+
+void open_hooks_lead_to(void *library)
+{
+    observer = library;
+    next_open = dlsym(library, "open64");
+    next_openat = dlsym(library, "openat64");
+    next_fopen = dlsym(library, "fopen64");
+    next_rename = dlsym(library, "rename");
+    visited_count = 0;
+    open_hooks_refresh();
 }

@@ -11,5 +11,8 @@
 
 /* Hooks the libraries that were loaded since the last call. GIL held. */
 void open_hooks_refresh(void);
+/* Leads the calls that change files through libreitos-audit.so from now on, in a process that has
+ * started without it. `library` is its handle, which must stay open. GIL held. */
+void open_hooks_lead_to(void *library);
 
 #endif

@@ -168,9 +168,9 @@ def save(path, text):
     if (file := libc.creat(path.encode(), 0o644)) >= 0:
         libc.write(file, text.encode(), len(text)); libc.ftruncate(file, ctypes.c_long(65 << 20))
         libc.close(file)
-save_somehow, patch, module = save, Patch("native.save", "A test."), sys.modules[__name__]
-native_writes.announce(patch, module, "save", lambda path, text: path, native_writes.Manner.TRUNCATES)
-native_writes.announce(patch, module, "save_somehow", lambda path, text: path)
+def save_somehow(text, path):
+    save(path, text)
+native_writes.announce(Patch("native.save", "A test."), sys.modules[__name__], "save_somehow", "path")
 """
 
 
@@ -189,7 +189,7 @@ def test_large_native_checkpoint_returns_after_each_crash(cue_daemon, nb):
 def test_renamed_native_checkpoint_gets_no_second_name(cue_daemon, nb):
     Path(cue_daemon.env["PYTHONPATH"], "native.py").write_text(NATIVE_WRITER)
     nb.run("import native")
-    nb.run_until_killed(loop("native.save_somehow('w/last', str(i))",
+    nb.run_until_killed(loop("native.save_somehow(str(i), 'w/last')",
                              "if i == 5: os.rename('w/last', 'w/best')"))
     assert PARTIAL in nb.shown(nb.run("%reitos continue"))
     assert [content(nb.folder / "w" / name)[0] for name in ("best", "last")] == ["5", "7"]

@@ -19,16 +19,19 @@ import shutil
 import stat
 import struct
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, MutableMapping
 from typing import NamedTuple
 
+from reitos import _state
 from reitos.autosave.files import events, kept_copies
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.nodes import LINK, Node, node_at, node_of
+from reitos.programs import find_library
 from reitos.state.common import file_prefix, mark
 from reitos.state.common.event import Event
 
-VARIABLE = "REITOS_WRITES"
+VARIABLE, PRELOAD = "REITOS_WRITES", "LD_PRELOAD"
+LIBRARY = find_library("libreitos-audit.so")
 POSITION = struct.Struct("qq")  # how far the journal has been read, and by which process
 SETTINGS = struct.Struct("6q2i512s512s")  # with POSITION, struct journal_header
 HEADER_BYTES = POSITION.size + SETTINGS.size
@@ -42,8 +45,10 @@ KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, 
          b"m": (events.NAME, 0), b"n": (events.NAME, 0), b"d": (events.REMOVE, 0), b"v": (events.RENAME, 0),
          b"x": (events.PROGRAM, 0)}
 
-# Without the library, a native write is known only afterwards, from the recorder of inputs.
+# A write that passes the library by is known only afterwards, from the recorder of inputs.
 opened_natively: Event[[str]] = Event()
+
+_library = ctypes.pythonapi
 
 
 class Observed(NamedTuple):
@@ -114,22 +119,42 @@ def peek(folder: str, start: int = 0) -> tuple[list[Observed], int]:
     return records, start + length
 
 
-def is_loaded() -> bool:
-    """Returns whether this process has the library."""
+def is_preloaded() -> bool:
+    """Returns whether this process has started with the library, and so passes it on to its programs."""
     return hasattr(ctypes.pythonapi, "reitos_audit_exempt")
 
 
-def exempt_interpreter(is_exempt: bool = True) -> bool:
-    """Leaves this process's own Python calls to audit events, or else records them too. Returns is_loaded()."""
-    if is_loaded():
-        ctypes.pythonapi.reitos_audit_exempt(ctypes.pythonapi.Py_IsInitialized if is_exempt else None)
-    return is_loaded()
+def load_late() -> None:
+    """Observes the native code of a process that has started without the library. Raises OSError.
+
+    Call it before add_library(os.environ), because the library leaves that variable as it loads.
+    """
+    global _library
+    _library = ctypes.PyDLL(LIBRARY)
+    _state.lead_changes_to(_library._handle)
+
+
+def add_library(environment: MutableMapping[str, str]) -> None:
+    """Makes the programs that get this environment observed, even if this process is not preloaded."""
+    others = environment.get(PRELOAD, "")
+    if not is_preloaded() and can_preload() and LIBRARY not in others:
+        environment[PRELOAD] = f"{others}:{LIBRARY}".lstrip(":")
+
+
+def can_preload() -> bool:
+    return os.path.isfile(LIBRARY) and not re.search("[ :]", LIBRARY)
+
+
+def exempt_interpreter(is_exempt: bool = True) -> None:
+    """Leaves this process's own Python calls to audit events, or else records them too."""
+    if is_preloaded():
+        _library.reitos_audit_exempt(_library.Py_IsInitialized if is_exempt else None)
 
 
 @contextlib.contextmanager
 def paused() -> Iterator[None]:
     """Leaves out the native calls that this thread makes for REITOS itself."""
-    pause = getattr(ctypes.pythonapi, "reitos_audit_pause", int)
+    pause = getattr(_library, "reitos_audit_pause", int)
     was_paused = pause(1)
     try:
         yield

@@ -14,7 +14,6 @@ module_files = files(
   'import_writers.py',
   'journal.py',
   'kept_copies.py',
-  'large_files.py',
   'later_files.py',
   'library_rows.py',
   'module_files.py',

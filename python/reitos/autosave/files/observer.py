@@ -16,21 +16,9 @@ from collections.abc import Callable, Iterable, Iterator
 
 from reitos.autosave.files import events, journal
 from reitos.autosave.files.journal import Journal, Keeping, Observed
-from reitos.programs import find_library
 from reitos.state.process import environment
 
 TOLD = "told"  # in a journal's folder: paths that end with NUL. An empty one stands for unknown paths.
-
-
-def _preload_children() -> bool:
-    """Lets the programs that this process starts load the library. Returns False if they cannot."""
-    library = find_library("libreitos-audit.so")
-    if not os.path.isfile(library) or " " in library or ":" in library:
-        return False
-    others = os.environ.get("LD_PRELOAD", "")
-    if library not in others:
-        environment.given("LD_PRELOAD", f"{others}:{library}".lstrip(":"))
-    return True
 
 
 class Observer:
@@ -40,7 +28,7 @@ class Observer:
         self._data_folder = data_folder
         self._log_error = log_error
         self._on_gap = on_gap
-        self.is_loaded = journal.exempt_interpreter()  # false in a kernel that another program has started
+        journal.exempt_interpreter()
         self.journal: Journal | None = None
         self._has_failed = False
         inherited = os.environ.get(journal.VARIABLE)
@@ -64,11 +52,17 @@ class Observer:
             self._has_failed = True
             self._on_gap()
 
+    def _load_library(self) -> None:
+        journal.load_late()
+        journal.add_library(os.environ)
+        if journal.PRELOAD in os.environ:
+            environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
+
     def attach(self, folder: str) -> None:
         """Uses the journal in this folder from now on. A child that is running keeps the earlier one."""
-        if (self.journal and self.journal.folder == folder) or not (self.is_loaded or _preload_children()):
-            return
         with self._working():
+            if not journal.is_preloaded():  # as in a kernel that another program has started
+                self._load_library()
             journal.remove_abandoned(os.path.dirname(folder))
             opened = Journal(folder, self._data_folder)
             opened.open()

@@ -18,19 +18,17 @@ import pathlib
 import re
 import shutil
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from reitos.autosave.files import aside, events, import_writers, journal, kept_copies, other_writers
-from reitos.autosave.files.journal import VARIABLE, Journal, Keeping, Observed
+from reitos.autosave.files.journal import PRELOAD, VARIABLE, Journal, Keeping, Observed
 from reitos.autosave.files.kept_copies import SUFFIX, is_inside
 from reitos.autosave.files.nodes import FILE, LINK, SPECIAL, Node, is_folder, node_at, survey
 from reitos.autosave.files.rewind import list_files
-from reitos.programs import find_library
 from reitos.state.common import deviations, native_writes
 from reitos.state.common.ignored_paths import is_cached_data, is_incidental, is_output
 from reitos.wording.messages import message
 
-PRELOAD = "LD_PRELOAD"
 UPDATE_BYTES_MAX = 256 << 20  # a larger file that is opened for an update may only be read, and gets no copy
 NAMES_MAX = 3  # of kept files in a notice
 # Locks, unfinished downloads, the settings of libraries, and our own run files. Their newest state is right.
@@ -42,18 +40,11 @@ def create(folder: str, ignored: str, since_ns: int) -> None:
     Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX))
 
 
-def add_library(environment: MutableMapping[str, str]) -> None:
-    """Makes the programs that get this environment observed, even if this process is not, as a guest kernel."""
-    if not journal.is_loaded():
-        environment[PRELOAD] = f"{find_library('libreitos-audit.so')} {environment.get(PRELOAD, '')}"
-
-
 @contextlib.contextmanager
-def _announcing(path: str, manner: native_writes.Manner) -> Iterator[None]:
+def _announcing(path: str) -> Iterator[None]:
     """Makes the observer keep a file that a library may replace by a direct system call."""
-    if manner is native_writes.Manner.UNKNOWN:
-        with contextlib.suppress(OSError):  # it is new, or the library reports the bad path
-            os.rename(path, path)
+    with contextlib.suppress(OSError):  # it is new, or the library reports the bad path
+        os.rename(path, path)
     yield
 
 
@@ -73,14 +64,15 @@ class Recording:
         os.makedirs(os.path.dirname(self._link), 0o700, exist_ok=True)
         os.symlink(folder, self._link)
         os.environ[VARIABLE] = self._link
-        add_library(os.environ)
+        journal.add_library(os.environ)
         if includes_python:
             journal.exempt_interpreter(False)
             native_writes.watcher = _announcing
 
     def stop(self) -> None:
         native_writes.watcher = self._watcher
-        if journal.exempt_interpreter():  # the library is loaded, so only the program can have changed this
+        journal.exempt_interpreter()
+        if journal.is_preloaded():  # only the program can have changed this
             del self._before[PRELOAD]
         for name, value in self._before.items():
             os.environ.pop(name, None)

@@ -510,10 +510,6 @@ class UndoLog:
         original = self.changes.living_original(now)
         return original is not None and not original.copy and not original.obstacle
 
-    def has_link_to(self, path: str) -> bool:
-        original = self.changes.living_original(node_at(path))
-        return original is not None and kept_link(original, self.folder) is not None
-
     def _has_space_for_copy(self, original: Original, size: int) -> bool:
         if size > self._copy_bytes_max():
             original.obstacle = TOO_LARGE
@@ -565,6 +561,17 @@ class UndoLog:
             with contextlib.suppress(OSError):  # another file system, or one without links: try a copy
                 original.link = self._new_file(lambda link: os.link(path, link))
                 self._count_link(original)
+
+    def drop_links_of_returned(self) -> None:
+        """Call it after an undo. A large file with a second name could not be kept from being truncated."""
+        for path in self.changes.names if self._linked_bytes else ():
+            original = self.changes.original_of(path)
+            link = original and kept_link(original, self.folder)
+            if original and link and self.changes.living_original(node_at(path)) is original:
+                original.link = ""
+                self._write(original)
+                self._linked_bytes -= self._uncount(original.node.inode)
+                os.unlink(link)
 
     def before_keeping(self, path: str, kept: str) -> None:
         """Follows a file of the savepoint to the name under which later_files.py keeps it."""

@@ -33,11 +33,12 @@ from typing import Any, Protocol
 
 from reitos import _state
 from reitos.autosave.files import (
+    aside,
     databases,
     events,
     file_clock,
     first_states,
-    large_files,
+    journal,
     library_rows,
     other_writers,
     removed_paths,
@@ -49,7 +50,7 @@ from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
-from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed, drop_precious, opened_natively, paused
+from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.observer import Observer
@@ -80,7 +81,6 @@ LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
 INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
-AUDIT_LOG = "REITOS_AUDIT_LOG"  # set where the library also records the inputs and outputs of cached work
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
@@ -133,8 +133,8 @@ class WrittenFiles:
         self._paths = WrittenPaths()
         self.observer = Observer(self.data, notices.log_error, self._note_unobserved)
         self._parents_reader = self.follow() if self.observer.has_parent else None
-        if not self.observer.is_loaded:
-            opened_natively.subscribe(self._on_unobserved_write)
+        if not journal.is_preloaded():
+            journal.opened_natively.subscribe(self._on_unobserved_write)
         self._series = Series()
         self._children = other_writers.ChildrensFiles()
         self._first = first_states.FirstStates()
@@ -256,7 +256,7 @@ class WrittenFiles:
             if unread := [self._later.after_change(call, True) for call in calls if self._is_undone(call)]:
                 self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
             for call in calls:
-                drop_precious(call)
+                journal.drop_precious(call)
 
         name = self.lineage if self.lineage not in ("", "unnamed") else f"process-{self._pid}"
         folder = os.path.join(self.data, "writes", name)
@@ -417,12 +417,9 @@ class WrittenFiles:
         except OSError:
             self._log_error("cannot remove the undo logs of finished cells")
 
-    def _on_event(self, event: str, args: tuple[Any, ...], effect: Effect | None = None) -> None:
-        """Handles an audit event. effect: that of a native call, for which the event only stands."""
-        if os.getpid() != self._pid:
-            self._guard_child(event, args)
-            return
-        if event in ("os.listdir", "os.scandir"):
+    def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
+        """Handles an audit event. The library observes a forked worker."""
+        if os.getpid() != self._pid or event in ("os.listdir", "os.scandir"):
             return
         with self._lock:
             if self._is_inside:
@@ -434,11 +431,11 @@ class WrittenFiles:
                     return
                 self._collect()
                 for change in events.changes_of(event, args):
-                    self._protect_other_runs(change, self._first.has_created)
+                    self._protect_other_runs(change)
                     if not events.is_private_to_library(event, args, caller):
                         self._first.before(change, caller)
                         self._removed.before(change)
-                    self._on_change(change, event, args, caller, effect)
+                    self._on_change(change, event, args, caller)
                 self._count_for_series(event, args, caller)
                 if event in events.PROGRAM_EVENTS and event != "os.fork" and self.observer.journal is None:
                     self._note_unobserved()
@@ -465,44 +462,31 @@ class WrittenFiles:
         if not events.is_private_to_library(event, args, caller) and not events.precedes_exit(caller):
             self._series.count(args[0], caller)
 
-    def _protect_other_runs(self, change: Change, has_created: Callable[[str], bool]) -> None:
+    def _protect_other_runs(self, change: Change) -> None:
         """Stops a change to a file of this run's original, and keeps one of its forks. Raises FileNotKept."""
         if self.guard:
-            self.guard(change, has_created)
+            self.guard(change, self.has_created)
         for notice in ForkClaims(self._lineage_folder()).keep_affected(change):
             self._notices.show(notice, True)
 
-    def _guard_child(self, event: str, args: tuple[Any, ...]) -> None:
-        """Applies the guard in a forked worker, which does not know what the other processes have created."""
-        if not self.guard and not os.path.isdir(ForkClaims(self._lineage_folder()).folder):
-            return
-        with contextlib.suppress(OSError, ValueError, TypeError):  # a bad path, which the call reports
-            for change in events.changes_of(event, args):
-                self._protect_other_runs(change, lambda path: True)
-
     @contextlib.contextmanager
-    def _native_write(self, path: str, manner: native_writes.Manner) -> Iterator[None]:
-        """From any thread: surrounds a library's call that writes the file without an audit event."""
-        truncates = manner is native_writes.Manner.TRUNCATES
+    def _native_write(self, path: str) -> Iterator[None]:
+        """From any thread: surrounds a library's call that writes the file, or renames another one to it."""
         paths = []
         with contextlib.suppress(OSError, ValueError):  # a bad path, which the call reports
             paths = [events.resolved(path, True), events.resolved(path, False)]
         self._in_native_call.extend(paths)
         try:
-            effect = Effect.TRUNCATES if truncates else Effect.MAY_TRUNCATE
-            self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), effect)
-            if not truncates:  # a rename links the old file, but does not call it deleted
-                self._on_event("os.rename", (path, path, -1, -1))
-            # The library would copy the file again. A pause would also hide the call from a cache's audit log.
-            is_kept = truncates and os.getpid() == self._pid and AUDIT_LOG not in os.environ
-            with paused() if is_kept else contextlib.nullcontext():
-                yield
+            # With O_NOFOLLOW, the call counts as one that may fail before it truncates the file.
+            self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW))
+            self._on_event("os.rename", (path, path, -1, -1))  # links the old file, but does not call it deleted
+            yield
         finally:
             for each in paths:
                 self._in_native_call.remove(each)
 
     def _on_change(self, change: Change, event: str, args: tuple[Any, ...],
-                   caller: types.FrameType | None, effect: Effect | None) -> None:
+                   caller: types.FrameType | None) -> None:
         opens = event == "open"
         if change.kind != events.NAME or not os.path.lexists(change.path):  # otherwise the call fails
             self._paths.add(change.path, is_content=opens)
@@ -524,7 +508,7 @@ class WrittenFiles:
         if is_private or is_flag and events.precedes_exit(caller):
             self._for_each_log(UndoLog.note_place, path, IGNORED)
             return
-        effect = effect or events.effect_of(event, args, caller)
+        effect = events.effect_of(event, args, caller)
         if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
             self._keep_later(resolved, effect)
             if effect is Effect.TRUNCATES and self._is_followed(path):
@@ -547,10 +531,14 @@ class WrittenFiles:
 
     def _replace_if_large(self, path: str) -> None:
         """Lets the logs keep a file by a link, if it is about to be truncated and they cannot copy it."""
-        if any(log.cannot_copy(path) for log in self._logs):
-            own_links = sum(log.has_link_to(path) for log in self._logs)
-            large_files.replace_by_empty(path, self._root, own_links,
-                                         lambda: self._record(Change(events.REMOVE, path)))
+        if not any(log.cannot_copy(path) for log in self._logs) or not aside.is_replaceable(path):
+            return
+        if os.access(path, os.W_OK) and os.access(os.path.dirname(path), os.W_OK):
+            self._record(Change(events.REMOVE, path))
+            if os.stat(path).st_nlink > 1:
+                displaced = os.path.join(self._logs[-1].folder, os.urandom(8).hex())
+                aside.rename(path, displaced)
+                os.unlink(displaced)
 
     def _is_users(self, path: str) -> bool:
         return self._is_followed(path) and path not in self.ignored and not path.startswith(self.data + os.sep)
@@ -646,7 +634,7 @@ class WrittenFiles:
             self._recorded.clear()  # a path may now name another file
             self._for_each_log(UndoLog.note_observed, undone)
         for observed in calls:
-            drop_precious(observed)
+            journal.drop_precious(observed)
 
     def _keep_claimed(self, claims: ForkClaims, observed: Observed) -> None:
         try:
@@ -678,8 +666,9 @@ class WrittenFiles:
         self._for_each_log(UndoLog.note_place, "", UNOBSERVED)
 
     def _on_unobserved_write(self, path: str) -> None:
-        """Takes a file that native code has opened in a process without the library, too late to keep it."""
+        """Takes a file that has been opened in a process that is not preloaded, as by its forked worker."""
         with self._exclusive():
+            self._collect()
             self._paths.add(path, is_content=True)
             path = os.path.realpath(path)
             if self._is_watching and self._is_users(path) and not is_tools_own(path):
@@ -891,6 +880,7 @@ class WrittenFiles:
                 of_imports = import_writers.follow_undo(reopened)
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error
+            self._for_each_log(UndoLog.drop_links_of_returned)
             self._closes.stop()  # it has counted the undo's own writes
             for path in written.signatures:
                 self._paths.add(path, is_content=True)

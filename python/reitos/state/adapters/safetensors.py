@@ -1,4 +1,4 @@
-"""safetensors. Depending on its version, it writes a file in place or renames a temporary one."""
+"""safetensors. Newer versions rename a temporary file by a direct system call, which nothing can observe."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FRAMEWORKS = "torch", "numpy", "paddle"  # the modules for the others call numpy
 
 
 def announce_files(module: Any) -> None:
-    native_writes.announce(FILES, module, "serialize_file", native_writes.second_argument("filename"))
+    native_writes.announce(FILES, module, "serialize_file", "filename")
 
 
 for framework in FRAMEWORKS:

@@ -7,7 +7,6 @@ import importlib
 import inspect
 from typing import Any
 
-from reitos.state.common import native_writes
 from reitos.state.common.plain_data import loaded
 from reitos.state.objects import workers
 from reitos.state.objects.attributes import instance_dict
@@ -29,9 +28,6 @@ from reitos.wording.messages import message
 from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("torch", oldest="2.5", tested="2.16")
-adapter.needs("torch.serialization", "_open_zipfile_writer_file")
-FILES = adapter.patch("torch.serialization._open_zipfile_writer_file.__init__",
-                      "Announces the file, so that it can return to a savepoint.")
 
 LOADERS, DYNAMO = "torch.utils.data.dataloader", "torch._dynamo.eval_frame"
 CONTEXT_OPTIONS = {"fullgraph": "fullgraph", "error_on_graph_break": "error_on_graph_break",
@@ -191,9 +187,3 @@ def capture_torch_options() -> Any:
 
 def restore_torch_options(values: dict[str, Any]) -> str | None:
     return torch_options.restore(importlib.import_module("torch"), values)
-
-
-@adapter.on_import("torch")
-def announce_files(torch: Any) -> None:
-    native_writes.announce(FILES, torch.serialization._open_zipfile_writer_file, "__init__",
-                           native_writes.second_argument("name"), native_writes.Manner.TRUNCATES)

@@ -1,12 +1,12 @@
-"""Lets adapters announce the files that a library writes in native code, which raises no audit event.
+"""Lets an adapter announce a file that a library replaces by a direct system call.
 
-An announced file is the running cell's own, and returns to a savepoint like one from open().
+Such a call raises no audit event, and passes the observing library by. An announced file is the running cell's
+own, and returns to a savepoint like one from open().
 """
 
 from __future__ import annotations
 
 import contextlib
-import enum
 import functools
 import os
 from collections.abc import Callable
@@ -15,41 +15,27 @@ from typing import Any
 from reitos.patches.patching import Patch
 from reitos.state.common.event import Event
 
-
-class Manner(enum.Enum):
-    TRUNCATES = enum.auto()  # as the call's first step, so a new empty file may take the old one's place
-    UNKNOWN = enum.auto()  # it may write in place, rename another file to the path, or fail before either
+watcher: Callable[[str], contextlib.AbstractContextManager[None]] | None = None  # set while a cell runs
+announced: Event[[object]] = Event()  # a path, before it is written
 
 
-Watcher = Callable[[str, Manner], contextlib.AbstractContextManager[None]]
-
-watcher: Watcher | None = None  # set while a cell runs
-announced: Event[[object]] = Event()  # a path or a file object, before it is written
-
-
-def _watching(path: object, manner: Manner) -> contextlib.AbstractContextManager[None]:
+def _watching(path: object) -> contextlib.AbstractContextManager[None]:
     announced.emit(path)
     watch = watcher
     if watch is None or not isinstance(path, (str, bytes, os.PathLike)):
         return contextlib.nullcontext()
-    return watch(os.fsdecode(path), manner)
+    return watch(os.fsdecode(path))
 
 
-def announce(patch: Patch, owner: Any, name: str, find_path: Callable[..., object],
-             manner: Manner = Manner.UNKNOWN) -> None:
-    """Wraps a function that writes a file. find_path() gets its arguments. It may return a file object."""
+def announce(patch: Patch, owner: Any, name: str, keyword: str) -> None:
+    """Wraps a function whose second argument, which is named `keyword`, is the path of the file."""
     plain = getattr(owner, name)
 
     @functools.wraps(plain)
     def writing(*args: Any, **named: Any) -> Any:
         with contextlib.ExitStack() as stack:
             with patch.recording():
-                stack.enter_context(_watching(find_path(*args, **named), manner))
+                stack.enter_context(_watching(args[1] if len(args) > 1 else named.get(keyword)))
             return plain(*args, **named)
 
     patch.replace(owner, name, writing)
-
-
-def second_argument(keyword: str) -> Callable[..., object]:
-    """A find_path() for announce(). A method's `self` is the first argument."""
-    return lambda *args, **named: args[1] if len(args) > 1 else named.get(keyword)

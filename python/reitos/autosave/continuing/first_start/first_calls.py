@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import _io
 import functools
-import inspect
 import os
 import posix
-import re
 import sys
 from collections.abc import Callable
 from types import FrameType, ModuleType
@@ -21,7 +19,6 @@ from reitos.autosave.continuing.first_start.first_view import FirstView
 from reitos.autosave.files.imports import calls
 from reitos.autosave.files.imports.calls import Calls
 from reitos.autosave.files.imports.descriptors import Descriptors
-from reitos.autosave.files.imports.programs import Command, Programs
 from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import Function
 from reitos.patches import import_hooks
@@ -47,43 +44,13 @@ def _is_engine(frame: FrameType | None) -> bool:
     return False
 
 
-class FirstPrograms(Programs):
-    """Runs every program, except for a `mkdir`, which would fail at a folder that is only hidden."""
-
-    _view: FirstView
-
-    def _may_run(self, text: str, folder: Any, is_used: bool) -> bool:
-        command = Command(text, self._view.shown(os.path.abspath(os.fsdecode(folder or os.curdir))))
-        only_makes_folders = bool(command.folders) and re.fullmatch(r"\s*mkdir [^;&|\n]*", text) is not None
-        for path in map(os.path.realpath, command.folders):
-            if only_makes_folders:
-                self._make_folders(path)
-            else:
-                self._view.reveal(path)
-        return not only_makes_folders
-
-    def start(self, plain: Callable[..., None], is_awaited: bool, args: tuple[Any, ...],
-              named: dict[str, Any]) -> None:
-        """Lets a `tee` that keeps running append, because a file that it has truncated could not return."""
-        call = inspect.signature(plain).bind(*args, **named)
-        command = call.arguments.get("args")
-        if not is_awaited and isinstance(command, (list, tuple)) and list(command[:1]) == ["tee"]:
-            call.arguments["args"] = ["tee", "-a", *command[1:]]
-            plain(*call.args, **call.kwargs)
-        elif not is_awaited and isinstance(command, str) and command.startswith("tee "):
-            call.arguments["args"] = command.replace("tee", "tee -a", 1)
-            plain(*call.args, **call.kwargs)
-        else:
-            super().start(plain, is_awaited, args, named)
-
-
 class FirstCalls(Calls):
     """For all threads of a process, and for those that it forks. is_active() is asked before each call."""
 
     def __init__(self, view: FirstView, descriptors: Descriptors, is_active: Callable[[], bool]) -> None:
         self._first_view, self._is_active = view, is_active
         self._is_on = False
-        super().__init__(view, descriptors, FirstPrograms(view))
+        super().__init__(view, descriptors)
         self._add(self._wrap(os.chdir, self._translating(view.to_enter)))
 
     def is_plain_read(self, plain: Function, args: tuple[Any, ...], named: dict[str, Any]) -> bool:

@@ -179,11 +179,6 @@ class FirstView(View):
 
     # ---- changes ----
 
-    def reveal(self, folder: str) -> None:
-        """Shows a real folder without its entries, as if native code or a child process had just made it."""
-        if self._is_hidden(folder) and is_real_folder(folder):
-            os.makedirs(self.upper + folder, exist_ok=True)
-
     def to_enter(self, path: str) -> str:
         """Returns the real path for os.chdir()."""
         self.reveal(path)

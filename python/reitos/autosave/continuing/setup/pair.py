@@ -15,7 +15,7 @@ import tempfile
 from reitos.autosave.continuing.setup import effects, job
 from reitos.autosave.continuing.setup.job import Job, Outcome
 from reitos.autosave.continuing.setup.program import CellProgram, SetUpFailed
-from reitos.autosave.files import repairs
+from reitos.autosave.files import journal
 from reitos.scratch.process import NO_GPU, ScratchProcess, scratch_environment
 from reitos.scratch.supervisor import Ending, Limits
 from reitos.state.common.user_code import Owner, owner_of_module
@@ -69,7 +69,7 @@ def run_sides(work: Job, directory: str) -> dict[str, Outcome]:
         folder = os.path.realpath(tempfile.mkdtemp(prefix="reitos-"))
     variables = _environment(folder, work.has_free_gpus)
     if work.real:
-        repairs.add_library(variables)
+        journal.add_library(variables)
     try:
         process = ScratchProcess(MODULE, (work, directory), folder, Limits(STALL_S),
                                  files=work.control.image + work.edited.image,

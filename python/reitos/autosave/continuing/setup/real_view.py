@@ -13,9 +13,9 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from reitos.autosave.continuing.first_start.first_calls import FirstPrograms
 from reitos.autosave.continuing.first_start.first_view import FirstView
 from reitos.autosave.continuing.setup.job import Job
+from reitos.autosave.files.imports.programs import Programs
 from reitos.autosave.files.views.file_calls import FileCalls
 from reitos.autosave.files.views.overlay import Overlay, checksum_of
 from reitos.patches.patching import Patch
@@ -67,7 +67,7 @@ class RealView(FirstView):
 def guard_programs(files: FileCalls) -> None:
     """Lets this process start its programs as a rebuild's set-up does."""
     assert isinstance(files.overlay, RealView)
-    programs = FirstPrograms(files.overlay)
+    programs = Programs(files.overlay)
     plain = subprocess.Popen.__init__
 
     @functools.wraps(plain)

@@ -100,8 +100,6 @@ class ForkGuard:
         written = path if change.is_of_content else target
         if not written or _depth(written, self.own) or not is_result(written):
             return
-        if self.logs and is_below(written, ForkClaims(self.logs).folder):
-            return  # a worker's own claim raises an audit event
         if not os.path.lexists(written):
             self._claim(written)
             return

@@ -30,7 +30,6 @@ from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopening
 from reitos.state.process.moved_folder import after_arrival, is_below
 
-HDF5_SIGNATURE = b"\x89HDF"
 NUMBER = re.compile(r"\d+")
 CHECKPOINT = re.compile(r"checkpoint|ckpt|\.(pth?|safetensors|keras|weights\.h5)$")
 
@@ -78,12 +77,12 @@ class OwnChanges:
         if name is not None and name.is_database:  # reading changes its file; the undo compares its rows
             return True
         if name is None or not self._has_displaced(name):
-            return self._was_running(now.mtime_ns, path)
+            return self._was_running(now.mtime_ns)
         if self._changes.was_running(now.mtime_ns) and name.obstacle == OTHER_WRITER:
             return True  # a child or another rank writes it too
         if name.left is not None and _signature(name.left) == _signature(now):
             return name.obstacle != OTHER_WRITER
-        return self._was_running(now.mtime_ns, path)
+        return self._was_running(now.mtime_ns)
 
     def _has_displaced(self, name: Name) -> bool:
         """Returns whether the run has overwritten, deleted or moved the file, and not only appended to it."""
@@ -108,22 +107,12 @@ class OwnChanges:
             return True
         while not os.path.isdir(folder):
             folder = os.path.dirname(folder)
-        return self._was_running(os.stat(folder).st_mtime_ns, path)  # the deletion was no later than this
+        return self._was_running(os.stat(folder).st_mtime_ns)  # the deletion was no later than this
 
-    def _was_running(self, time_ns: int, path: str) -> bool:
+    def _was_running(self, time_ns: int) -> bool:
         if not self._changes.was_running(time_ns):
             return False
-        if self._changes.was_running(time_ns + self._doubt_ns):
-            return True
-        return self._changes.has_run_programs() or _is_updated_natively(path)
-
-
-def _is_updated_natively(path: str) -> bool:
-    """Returns whether it is an HDF5 file. It changes in place, long after it was opened."""
-    try:
-        return fingerprints.read(path, 0, len(HDF5_SIGNATURE)) == HDF5_SIGNATURE
-    except OSError:
-        return False
+        return self._changes.was_running(time_ns + self._doubt_ns) or self._changes.has_run_programs()
 
 
 def _is_intact(path: str, saved: Output, is_log: bool) -> bool:

@@ -1,9 +1,9 @@
 """Runs the user's modules that one restore imports, and tidies up when that restore ends.
 
 The modules share one View. While the code of one of them runs, calls.py leads the thread's file functions
-through that view, and programs.py decides on its commands. When it ends, repairs.py puts back what native code
-and programs have changed. When the restore has assigned the saved variables, leftovers.py keeps or removes what
-is new, and descriptors.py connects what is still open to the real files.
+through that view. When it ends, repairs.py puts back what native code and programs have changed. When the
+restore has assigned the saved variables, leftovers.py keeps or removes what is new, and descriptors.py connects
+what is still open to the real files.
 
 An import's error passes to the restore, which reports the variables that need the module. A file that cannot be
 connected gets a notice. A process that is killed meanwhile leaves its scratch folder, and each file in its
@@ -29,7 +29,6 @@ from reitos.autosave.files.imports import is_users
 from reitos.autosave.files.imports.calls import Calls, repair_handlers
 from reitos.autosave.files.imports.descriptors import Descriptors
 from reitos.autosave.files.imports.leftovers import Leftovers
-from reitos.autosave.files.imports.programs import Programs
 from reitos.autosave.files.imports.variables import Variables
 from reitos.autosave.files.imports.view import View
 from reitos.patches import patching
@@ -37,8 +36,6 @@ from reitos.state.common.ignored_paths import TEMPORARY
 from reitos.state.objects import open_files
 from reitos.state.process import repeated_imports
 from reitos.wording.messages import message
-
-TRIES_MAX = 4  # of one import; each further one runs a command that was skipped
 
 LIBRARIES = patching.Patch("importlib._bootstrap._load_unlocked",
                            "Only while a restore imports one of your modules: lets libraries load undisturbed.")
@@ -66,10 +63,9 @@ class Session:
         self._folder = _make_scratch_folder()
         self._view = View(self._folder)
         self._descriptors = Descriptors(self._view)
-        self._programs = Programs(self._view)
         self._leftovers = Leftovers(self._view)
         self._variables = Variables()
-        self._calls = Calls(self._view, self._descriptors, self._programs)
+        self._calls = Calls(self._view, self._descriptors)
         self._is_on = False
         self._new: list[ModuleType] = []  # since the calls were last turned on for one of the user's modules
 
@@ -110,18 +106,10 @@ class Session:
             if bootstrap._load_unlocked is load:  # else another thread is in here too
                 vars(bootstrap)["_load_unlocked"] = plain
 
-    def _try(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
+    def _execute(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         self._new.append(module)
         try:
-            for tries_left in reversed(range(TRIES_MAX)):
-                try:
-                    execute(module)
-                    return
-                except Exception as error:
-                    with self._calls.plainly():
-                        if not tries_left or not self._programs.may_help(error):
-                            raise
-                    sys.modules["importlib"].invalidate_caches()  # the command may install a module
+            execute(module)
         finally:
             self._calls.adopt(module)
 
@@ -158,12 +146,12 @@ class Session:
     def run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         """Executes one of the user's modules in the view."""
         if self._is_on:
-            self._try(execute, module)
+            self._execute(execute, module)
             return
         try:
             with self._repairing(), repeated_imports.in_first_folder(module.__name__):
                 with self._variables.watching(), self._sparing_libraries(), self._turned(True):
-                    self._try(execute, module)
+                    self._execute(execute, module)
         finally:
             self._leftovers.note_imported(self._new)
             self._new = []

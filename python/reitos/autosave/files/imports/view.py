@@ -105,6 +105,11 @@ class View(overlay.Overlay):
             return True
         return not os.path.lexists(path) and os.path.isdir(os.path.dirname(path))
 
+    def reveal(self, folder: str) -> None:
+        """Shows a real folder without its entries, as if native code or a child process had just made it."""
+        if self._is_hidden(folder) and is_real_folder(folder):
+            os.makedirs(self.upper + folder, exist_ok=True)
+
     def _to_create_privately(self, path: str) -> str:
         self.is_unchanged = False
         return super().to_create(path)

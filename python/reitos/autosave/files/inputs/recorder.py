@@ -344,7 +344,7 @@ class Recorder:
         if use is Use.LOST:
             self.overflowed.add(site)
         elif use in (Use.WRITE, Use.APPEND):
-            self._drop_output(path)
+            (self._note_write if use is Use.WRITE else self._drop_output)(path)
             opened_natively.emit(path)
         elif use is not Use.START and site is not LOOP:
             site.may_feed_loop = True  # a worker or a library may keep what it has read
