@@ -357,3 +357,8 @@ int reitos_audit_if_new(const char *path)
         return false;
     return observe_change(folder, AUDIT_REPLACE, AT_FDCWD, path);
 }
+
+void reitos_audit_before_update(const char *path)
+{
+    audit_allows_change(AUDIT_UPDATE, AT_FDCWD, path, NULL);
+}

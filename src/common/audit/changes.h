@@ -40,5 +40,7 @@ AUDIT_EXPORT void reitos_audit_exempt(const void *function);
 /* Records that Python is about to create a file. Returns false, and records nothing, if the path
  * exists or no journal is named. For ctypes too. */
 AUDIT_EXPORT int reitos_audit_if_new(const char *path);
+/* Keeps and records a file that Python is about to change in place. For ctypes too. */
+AUDIT_EXPORT void reitos_audit_before_update(const char *path);
 
 #endif

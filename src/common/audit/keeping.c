@@ -36,6 +36,15 @@ static bool make_mark(const char *mark)
     return syscall(SYS_mknodat, AT_FDCWD, mark, S_IFREG | 0600, 0) == 0;
 }
 
+/* The link `forks` leads to a folder once a fork has a file that this run might write too
+ * (fork_claims.py). Only the reader can tell which file that is. */
+static bool may_be_forks(const struct endangered *file)
+{
+    char link[AUDIT_PATH_MAX];
+    snprintf(link, sizeof link, "%s/forks", file->folder);
+    return file->header->keeps_for_undo && exists(link);
+}
+
 /* An append moves a file's times out of the period, so it leaves a mark. */
 static bool check_precious(const struct endangered *file)
 {
@@ -227,7 +236,7 @@ static enum kept keep_precious(const struct endangered *file, char kept[AUDIT_PA
 enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
 {
     char copied[AUDIT_PATH_MAX];
-    bool is_precious = check_precious(file);
+    bool is_precious = check_precious(file) || may_be_forks(file);
     if (!destroys_contents(file) ||
         (!is_precious && (!file->header->keeps_for_undo || is_new(file))))
         return NOT_KEPT;

@@ -87,6 +87,13 @@ static char *const *offer_journal(void)
     return *child_environment_value(offered, AUDIT_ENV_WRITES) ? offered : NULL;
 }
 
+/* Such a program loads the library, but what it starts on another host does not. */
+static bool starts_remotely(const char *path)
+{
+    const char *slash = strrchr(path, '/'), *name = slash ? slash + 1 : path;
+    return !strcmp(name, "srun") || !strcmp(name, "ssh");
+}
+
 bool children_want_library(struct child_program program, struct child_environment *e)
 {
     char path[PATH_MAX];
@@ -96,7 +103,7 @@ bool children_want_library(struct child_program program, struct child_environmen
     audit_record_path(AUDIT_EXECUTE, AT_FDCWD, path);
     if (!can_load || !child_environment_find(e->given, AUDIT_ENV_LOG))
         audit_record_text(AUDIT_UNTRACEABLE, path, -1);
-    if (!can_load)
+    if (!can_load || starts_remotely(path))
         audit_note_unobserved(path);
     e->offered = offer_journal();
     return can_load;

@@ -9,6 +9,7 @@ import textwrap
 import nbformat
 import pytest
 from cli import BUILD, PYTHON
+from cuda_double import ML_PYTHON
 from mirrored_home import container_layer
 from plain_kernel import LOAD, Machine
 
@@ -168,6 +169,35 @@ def test_resuming_replaces_no_file_that_another_cell_wrote(machine, tmp_path):
     kernel.run("x = 2\n!echo corrected > own.txt")
     assert "Not replaced" in kernel.run("%reitos resume")
     assert (machine.work / "own.txt").read_text() == "corrected\n"
+
+
+def test_the_file_of_a_native_library_returns_to_the_savepoint(machine):
+    source = 'void put(int n) { FILE *file = fopen("last", "w"); fprintf(file, "%d", n); fclose(file); }'
+    subprocess.run(["cc", "-shared", "-fPIC", "-include", "stdio.h", "-xc", "-", "-o", "native.so"],
+                   input=source, text=True, cwd=machine.work, check=True, timeout=DEADLINE)
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
+    kernel.run(LOAD)
+    kernel.run(f"{SETUP}\nimport ctypes\nctypes.CDLL('./native.so')\nopen('last', 'w').write('-')\nseen = ''")
+    body = "    seen += open('last').read(); ctypes.CDLL('./native.so').put(step)\n"
+    kernel.die_in(LOOP.replace("    total +=", body + "    total +="))
+    kernel = machine.start()
+    kernel.run(LOAD)
+    assert "NOT returned" not in kernel.run("%reitos continue")
+    assert kernel.run("print(seen)").strip() == "-012345678"
+
+
+@pytest.mark.extended
+def test_the_file_of_torch_save_returns_to_the_savepoint(machine):
+    machine.python = ML_PYTHON
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
+    kernel.run(LOAD)
+    kernel.run(f"{SETUP}\nimport torch\ntorch.save('-', 'last')\nseen = ''")
+    body = "    seen += torch.load('last'); torch.save(str(step), 'last')\n"
+    kernel.die_in(LOOP.replace("    total +=", body + "    total +="))
+    kernel = machine.start()
+    kernel.run(LOAD)
+    assert "NOT returned" not in kernel.run("%reitos continue")
+    assert kernel.run("print(seen)").strip() == "-012345678"
 
 
 def test_a_continued_loop_continues_again(machine):

@@ -88,6 +88,34 @@ def test_other_arguments_keep_only_the_unfinished_runs_files(machine):
     assert kept(machine) == [("early", "first"), ("late", "first")]
 
 
+def test_new_start_is_refused_if_a_result_does_not_fit_twice(machine):
+    size = shutil.disk_usage(machine.work).free + (10 << 30)  # the file is sparse
+    (machine.work / "train.py").write_text(f"""{CUES}
+import os, sys
+print("started")
+for step in range(3):
+    if step == 0:
+        with open(sys.argv[1], "wb") as file:
+            file.truncate({size} if sys.argv[1] == "model" else 1)
+    save_if(step == 1)
+    kill_if(step == 2)
+""")
+    machine(*RUN, "--", "model", rc=KILLED)
+    machine.await_exit()
+    (machine.work / "train.resume").unlink()
+    refused = machine(*RUN, "--", "model", rc=2)
+    assert "may overwrite" in refused.err and "/model," in refused.err and not refused.out
+    assert (machine.work / "model").stat().st_size == size
+    assert machine(*RUN, "--", "other").out == "started\n"
+
+
+def test_program_that_cannot_be_observed_is_named_at_a_new_start(machine):
+    shutil.copy("/bin/true", machine.work / "srun")
+    (machine.work / "train.py").write_text(f"import os; os.system('./srun')\n{SCRIPT}")
+    assert "cannot observe" not in attempt(machine, "first", "raise", *RUN).err
+    assert "srun, which REITOS cannot observe" in attempt(machine, "second", "finish", *RUN).err
+
+
 JOB = "run", "--resume", "--", "sh", "job.sh"
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import subprocess
 
 import pytest
@@ -368,6 +369,26 @@ def test_file_that_cannot_be_put_back_is_named_and_the_others_return(run):
     assert "NOT returned to the savepoint: held." in done.err and "Verified" not in done.err
     assert (run.work / "best").read_text() == "trained\n"
     assert "trained\n" in [path.read_text() for path in run.work.glob(".after-savepoint/held*")]
+
+
+@pytest.mark.parametrize("way, set_up, step", [("rebuild", "os.system('./ssh')", "pass"),
+                                               ("restore", "pass", "os.system('./ssh')")])
+def test_what_a_program_does_on_another_host_is_called_unknown(run, way, set_up, step):
+    shutil.copy("/bin/true", run.work / "ssh")
+    run.write(program(set_up, step))
+    run.attempt(rc=KILLED)
+    done = run.attempt(way)
+    assert "ssh changed" in done.err and "Verified" not in done.err
+
+
+def test_large_file_that_the_set_up_changes_in_place_comes_back(run):
+    run.write(program("""
+        subprocess.run("echo set-up 1<> large; truncate -s 257M large", shell=True, check=True)
+    """, "if step == 1: open('large', 'r+b', 0).write(b'trained')"))
+    run.attempt(rc=KILLED)
+    run.finish("rebuild")
+    with open(run.work / "large", "rb") as file:
+        assert file.read(7) == b"trained"
 
 
 def test_output_that_an_unobserved_program_has_changed_is_named(run):

@@ -4,6 +4,7 @@ import json
 import shutil
 import signal
 import subprocess
+import time
 from contextlib import closing
 
 import pytest
@@ -339,6 +340,23 @@ def test_child_of_the_original_keeps_the_result_of_its_fork(project):
     assert f"is kept as {kept}" in project.train("a", 0.5).err
     assert tree(project.work / "runs/a") == {"result.txt": b"0.5\n"}
     assert (project.work / kept).read_text() == "0.25\n"
+
+
+def test_child_of_a_running_original_keeps_a_file_that_is_newer_than_its_savepoint(project):
+    after = 'os.makedirs(args.out, exist_ok=True); os.system(f"echo {rate} > {args.out}/result.txt")'
+    project.use(loop("rate = args.lr", after=after))
+    release = project.image / "release"
+    env = {**project.env, "REITOS_TEST_CUE": "hold 2", "REITOS_TEST_RELEASE": str(release)}
+    with open(project.image / "errors", "w") as errors:
+        original = project.start(*project.words("a", 0.5), env=env, stderr=errors)
+    wait_until((project.image / "held").exists, "the original's third step")
+    time.sleep(6)  # beyond CLOCK_SKEW_S of keeping.c, within which no file counts as new
+    project.fork("--apply", out="runs/a")
+    release.touch()
+    assert original.wait(DEADLINE) == 0
+    assert tree(project.work / "runs/a") == {"result.txt": b"0.5\n"}
+    [kept] = project.work.glob(".after-savepoint/**/*.after-savepoint")
+    assert kept.read_text() == "0.25\n" and kept.name in (project.image / "errors").read_text()
 
 
 def test_fork_stops_at_a_path_that_the_original_has_taken_over(project):

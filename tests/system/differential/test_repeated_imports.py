@@ -374,11 +374,23 @@ def log(row, file=open('out/log', 'w')): print(row, file=file, flush=True)
     assert (cli.work / "out/log").read_text() == "0\n1\n2\n3\n" and (cli.work / "best").read_text() == "0"
 
 
-def test_a_large_file_that_changes_in_place_is_named(cli):
+def test_a_large_file_that_changes_in_place_comes_back(cli):
+    """A data set that is older than the run is not copied, although it is opened in the same way."""
     for name in "changed", "read":
         with open(cli.work / name, "w") as file:
             file.truncate(300 << 20)
-    kill_script(cli, "open('read', 'r+').close()\nopen('changed', 'r+b', 0).write(b'x')", "print(step)")
+    kill_script(cli, "open('read', 'r+').close()\nopen('changed', 'r+b', 0).write(b'x')",
+                "step or open('changed', 'r+b', 0).write(b'y')")
+    assert "NOT returned" not in cli(*RUN).err
+    with open(cli.work / "changed", "rb") as file:
+        assert file.read(1) == b"y"
+    assert [path.name for path in cli.work.glob(".after-savepoint/*")] == ["changed.after-savepoint"]
+
+
+def test_a_large_file_that_only_the_repeated_import_changes_is_named(cli):
+    with open(cli.work / "changed", "w") as file:
+        file.truncate(300 << 20)
+    kill_script(cli, "os.path.exists('cue-kill') and open('changed', 'r+b', 0).write(b'x')", "print(step)")
     cli.env["REITOS_CONTINUE"] = "changed-outputs"
     assert "NOT returned to the savepoint: changed." in cli(*RUN).err
 

@@ -17,7 +17,6 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from reitos import _state
-from reitos.state.common import audit_events
 from reitos.state.common.user_code import Owner, is_users_frame, owner_of_file
 
 EXITS = {"kill", "_exit", "abort", "raise_signal"}
@@ -27,7 +26,6 @@ LINES_TO_EXIT = 4
 WRITE, NAME, REMOVE, RENAME, CONNECT = "write", "name", "remove", "rename", "connect"
 PROGRAM = "program"  # only in the journal; see journal.Observed
 ALL_BYTES = 1 << 62
-PROGRAM_EVENTS = {event: audit_events.EVENTS[event].command_index for event in audit_events.STARTING}
 
 
 class Change(NamedTuple):

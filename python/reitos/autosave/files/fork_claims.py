@@ -6,11 +6,13 @@ claim before it changes a file. If there is one, it moves the fork's file aside,
 shared. There, the fork replaces only the files that it still has a claim on (checks/fork_guard.py).
 
 If the file cannot be kept, FileNotKept stops the original before the call. A call of native code or a child is
-known only afterwards, so the fork's file survives only if the library has kept it. All paths are resolved.
+known only afterwards. So while there are claims, the library keeps every file that the original destroys, and a
+notice names a fork's file for which it has found no space. All paths are resolved.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import re
@@ -19,6 +21,7 @@ from collections.abc import Callable
 
 from reitos.autosave.files import aside, events
 from reitos.autosave.files.events import Change
+from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.kept_copies import name_for
 from reitos.autosave.files.later_files import FileNotKept
 from reitos.autosave.files.rewind import shown
@@ -26,6 +29,13 @@ from reitos.wording.messages import message
 
 FOLDER = ".forks"  # in the folder of a history's undo logs, and removed with it
 NAME_LENGTH_MAX = 20
+
+
+def _link_or_copy(source: str, kept: str) -> None:
+    try:
+        os.link(source, kept)
+    except OSError:  # it is on another file system
+        aside.copy(source, kept)
 
 
 class ForkClaims:
@@ -61,12 +71,24 @@ class ForkClaims:
             return []
         kind, path, _, target = change.resolve()
         # After a rename, a fork that has the file open keeps writing its own. The other calls must find a file.
-        notices = [self.keep(path, path, shutil.move if kind == events.WRITE else aside.copy)]
+        notices = [self._keep(path, path, shutil.move if kind == events.WRITE else aside.copy)]
         if target:
-            notices.append(self.keep(target, target, shutil.move))
+            notices.append(self._keep(target, target, shutil.move))
         return list(filter(None, notices))
 
-    def keep(self, path: str, source: str, method: Callable[[str, str], object] = aside.copy) -> str:
+    def keep_observed(self, observed: Observed) -> str:
+        """Like keep_affected(), for a call that is over. Returns a notice, or an empty string."""
+        kind, path, appends, _ = observed.change
+        if kind not in (events.WRITE, events.REMOVE) or not os.path.exists(self._entry("file", path)):
+            return ""
+        with contextlib.suppress(FileNotKept):  # it is too late to stop the call
+            source, method = (path, aside.copy) if appends else (observed.kept, _link_or_copy)
+            notice = self._keep(path, source, method)
+            if notice or not observed.was or not observed.was.size:
+                return notice
+        return message("fork-file-lost", path=shown(path))
+
+    def _keep(self, path: str, source: str, method: Callable[[str, str], object]) -> str:
         """Ends the claim on a path, if there is one. Returns a notice if a file was kept. Raises FileNotKept.
 
         `source` has the fork's contents. After a native call, that is what the library has kept, if anything.

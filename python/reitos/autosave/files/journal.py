@@ -44,6 +44,8 @@ RECORD = re.compile(rb"\n((?i:[wuamndvx]))" + rb" (-?\d{1,20})" * 7 + rb"\0" + r
 KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, events.ALL_BYTES),
          b"m": (events.NAME, 0), b"n": (events.NAME, 0), b"d": (events.REMOVE, 0), b"v": (events.RENAME, 0),
          b"x": (events.PROGRAM, 0)}
+# They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
+READING_PROGRAMS = b"ldconfig", b"ld-", b"ld.so", b"wandb-core"
 
 # A write that passes the library by is known only afterwards, from the recorder of inputs.
 opened_natively: Event[[str]] = Event()
@@ -91,6 +93,8 @@ def decode(data: bytes, owner: int) -> tuple[list[Observed], int]:
         pid, mode, device, inode, size, mtime_ns, ctime_ns = map(int, numbers)
         end = match.end()
         kind, keeps = KINDS[letter.lower()]
+        if kind == events.PROGRAM and os.path.basename(path).startswith(READING_PROGRAMS):
+            continue
         change = Change(kind, os.fsdecode(path), keeps, os.fsdecode(target))
         was = None
         if stat.S_ISLNK(mode):
@@ -137,12 +141,15 @@ def load_late() -> None:
 def add_library(environment: MutableMapping[str, str]) -> None:
     """Makes the programs that get this environment observed, even if this process is not preloaded."""
     others = environment.get(PRELOAD, "")
-    if not is_preloaded() and can_preload() and LIBRARY not in others:
+    can_preload = os.path.isfile(LIBRARY) and not re.search("[ :]", LIBRARY)
+    if not is_preloaded() and can_preload and LIBRARY not in others:
         environment[PRELOAD] = f"{others}:{LIBRARY}".lstrip(":")
 
 
-def can_preload() -> bool:
-    return os.path.isfile(LIBRARY) and not re.search("[ :]", LIBRARY)
+def before_update(path: str) -> None:
+    """Lets the library keep a file that this interpreter is about to change in place, if it is loaded."""
+    if is_preloaded():
+        _library.reitos_audit_before_update(os.fsencode(path))
 
 
 def exempt_interpreter(is_exempt: bool = True) -> None:

@@ -269,6 +269,12 @@ class LaterFiles:
 
     # ---- native code and child processes ----
 
+    def note_unobserved(self, program: str) -> None:
+        """Warns that nothing keeps the results of an earlier attempt from a program that has just started."""
+        text = message("program-may-destroy", program=program)
+        if self.gaps.find_first_result_ns() and self._is_first(text, program):
+            self._notices.show(text, True)
+
     def after_change(self, observed: Observed, is_of_crash: bool = False) -> Observed:
         """Gives a protected file that the library has kept its kept name. Returns the record for the undo logs.
 

@@ -58,8 +58,11 @@ class Observer:
         if journal.PRELOAD in os.environ:
             environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
 
-    def attach(self, folder: str) -> None:
-        """Uses the journal in this folder from now on. A child that is running keeps the earlier one."""
+    def attach(self, folder: str, claims: str) -> None:
+        """Uses the journal in this folder from now on. A child that is running keeps the earlier one.
+
+        Once the folder `claims` exists, the library keeps every file, because it may be a fork's.
+        """
         with self._working():
             if not journal.is_preloaded():  # as in a kernel that another program has started
                 self._load_library()
@@ -67,6 +70,8 @@ class Observer:
             opened = Journal(folder, self._data_folder)
             opened.open()
             pathlib.Path(folder, TOLD).write_bytes(b"")
+            with contextlib.suppress(OSError):  # it exists; or without links, a notice names a fork's lost file
+                os.symlink(os.path.relpath(claims, folder), f"{folder}/forks")
             self._told_bytes = 0
             opened.attach()
             self.journal = opened

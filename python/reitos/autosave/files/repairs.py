@@ -29,15 +29,19 @@ from reitos.state.common import deviations, native_writes
 from reitos.state.common.ignored_paths import is_cached_data, is_incidental, is_output
 from reitos.wording.messages import message
 
-UPDATE_BYTES_MAX = 256 << 20  # a larger file that is opened for an update may only be read, and gets no copy
+# A larger file that is opened for an update may be a data set that is only read. It gets a copy only if it has
+# changed since the run started, as it has if the same code changed it the first time.
+UPDATE_BYTES_MAX = 256 << 20
 NAMES_MAX = 3  # of kept files in a notice
 # Locks, unfinished downloads, the settings of libraries, and our own run files. Their newest state is right.
 NEVER_RETURNED = re.compile(r"(\block|/lock\.mdb|-shm|\.incomplete)$|/\.config/|\.resume(\.\w+)*$")
 
+run_start_ns = journal.FOR_EVER_NS  # a script sets it before it loads a savepoint
+
 
 def create(folder: str, ignored: str, since_ns: int) -> None:
     """Makes a journal that keeps every file from before `since_ns`, except in the folder `ignored`."""
-    Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX))
+    Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX, run_start_ns))
 
 
 @contextlib.contextmanager
@@ -112,6 +116,7 @@ class Repair:
         self._overwritten: set[str] = set()  # the inodes that have done more than to grow or to move
         self._writers: dict[str, set[int]] = {}  # by path, the processes that write there without appending
         self._kept: list[str] = []
+        self._unobserved: list[str] = []  # programs
         for observed in journal.peek(folder)[0]:
             self._add(observed)
         for path, node in (expected or {}).items():
@@ -124,6 +129,9 @@ class Repair:
 
     def _add(self, observed: Observed) -> None:
         change, was, kept = observed.change, observed.was, observed.kept
+        if change.kind == events.PROGRAM:
+            self._unobserved.append(change.path)
+            return
         self.before.setdefault(change.path, was)
         overwrites = change.kind == events.WRITE and not change.keeps
         if overwrites:
@@ -183,7 +191,9 @@ class Repair:
         notices: list[str] = []
         if lost:
             notices.append(message("set-up-overwrote", paths=list_files(lost)))
-            deviations.files_may_differ = True
+        if self._unobserved:
+            notices.append(message("set-up-program-not-observed", programs=list_files(self._unobserved)))
+        deviations.files_may_differ |= bool(notices)
         if kept := kept_copies.summarize(filter(os.path.lexists, self._kept), NAMES_MAX):
             notices.append(message("set-up-contents-kept", paths=list_files(kept)))
         return notices

@@ -63,6 +63,7 @@ from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.undo_steps import StepFinder, UndoSteps
 from reitos.autosave.files.written_paths import PathReader, WrittenPaths
 from reitos.state.common import continue_options, deviations, native_writes
+from reitos.state.common.audit_events import STARTING
 from reitos.state.common.event import Event
 from reitos.state.common.host import Timer
 from reitos.state.common.ignored_paths import is_cached_data, is_followed, is_tools_own
@@ -82,8 +83,6 @@ INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
-# They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
-READING_PROGRAMS = "ldconfig", "ld-", "ld.so", "wandb-core"
 
 
 def _keeps_files() -> bool:
@@ -263,7 +262,7 @@ class WrittenFiles:
         if self._has_one_lineage:  # another host may continue the run
             folder = os.path.join(self._root, ".writes", "run")
         if self.observer.journal is None or self.observer.journal.folder != folder:
-            self.observer.attach(folder)
+            self.observer.attach(folder, ForkClaims(self._lineage_folder()).folder)
             self.observer.collect(recover)
             self.observer.configure(Keeping(), is_new_period=True)
 
@@ -437,9 +436,9 @@ class WrittenFiles:
                         self._removed.before(change)
                     self._on_change(change, event, args, caller)
                 self._count_for_series(event, args, caller)
-                if event in events.PROGRAM_EVENTS and event != "os.fork" and self.observer.journal is None:
+                if event in STARTING and event != "os.fork" and self.observer.journal is None:
                     self._note_unobserved()
-                if event in ("open", "os.rename") or event in events.PROGRAM_EVENTS:
+                if event in ("open", "os.rename") or event in STARTING:
                     self._check_space()
                     self._set_heartbeat()
             except (OSError, ValueError, TypeError):  # a bad path, which the call itself reports
@@ -479,7 +478,7 @@ class WrittenFiles:
         try:
             # With O_NOFOLLOW, the call counts as one that may fail before it truncates the file.
             self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW))
-            self._on_event("os.rename", (path, path, -1, -1))  # links the old file, but does not call it deleted
+            self._on_event("os.rename", (path, path, -1, -1))  # links the old file, which is not deleted
             yield
         finally:
             for each in paths:
@@ -603,7 +602,7 @@ class WrittenFiles:
     def _is_undone(self, observed: Observed) -> bool:
         kind, path, _, _ = observed.change
         if kind == events.PROGRAM:
-            return not os.path.basename(path).startswith(READING_PROGRAMS)
+            return True
         return not observed.is_refused and self._is_users(path) and not is_tools_own(path)
 
     def _on_observed(self, calls: list[Observed]) -> None:
@@ -622,8 +621,8 @@ class WrittenFiles:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
                 self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
-            if has_forks and kind in (events.WRITE, events.REMOVE):
-                self._keep_claimed(claims, observed)
+            if has_forks and (notice := claims.keep_observed(observed)):
+                self._notices.show(notice, True)
             key = kind, path.translate(WITHOUT_DIGITS)
             if key not in verdicts and path not in self.ignored:
                 verdicts[key] = self._is_undone(observed)
@@ -636,19 +635,11 @@ class WrittenFiles:
         for observed in calls:
             journal.drop_precious(observed)
 
-    def _keep_claimed(self, claims: ForkClaims, observed: Observed) -> None:
-        try:
-            notice = claims.keep(observed.change.path, observed.kept)
-        except FileNotKept as error:  # it is too late to stop the call
-            self._log_error(str(error))
-            return
-        if notice:
-            self._notices.show(notice, True)
-
     def _note_observed(self, observed: Observed) -> None:
         kind, path, _, _ = observed.change
         if kind == events.PROGRAM:
             self._paths.note_unknown()
+            self._later.note_unobserved(path)
             return
         if databases.main_file(path) == path:  # SQLite's journals come and go
             self._first.after(observed)

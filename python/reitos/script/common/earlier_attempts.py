@@ -6,17 +6,33 @@ An attempt that starts from the first line keeps the files of that period before
 A run file tells of an unfinished run on any host, but a run that fails without a savepoint leaves none, and the
 user may remove it to start over. So the start is also in DATA/unfinished, from before the program's first line
 until its success. If that record cannot be written, only the run files count.
+
+The record also names the largest outputs. A new start would have to hold two versions of each, so it is refused
+if one of them does not fit a second time.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from reitos.script.common import job
+
+LARGE_BYTES = 1 << 20
+LARGEST_MAX = 20
+
+
+def _size_since(path: str, start_ns: int) -> int:
+    """Returns the size of a file that was modified after that time, or else 0."""
+    try:
+        status = os.stat(path)
+    except OSError:
+        return 0
+    return status.st_size if status.st_mtime_ns > start_ns else 0
 
 
 class Period(NamedTuple):
@@ -36,14 +52,39 @@ class EarlierAttempts:
         self._path = f"{data}/unfinished/{job.hash_entry(os.fsencode(name))}"
         self._record = job.read_json(self._path) or {}
         self._now_ns = time.time_ns()
+        self._start_ns = self._record.get("start_ns", self._now_ns)
+        self._largest: dict[str, list[str]] = self._record.get("largest", {})  # with the arguments in each path
 
     def begin(self, known_starts: Iterable[int] = ()) -> Period | None:
         """Records that an attempt is unfinished. Returns the period of the earlier ones, if there are any."""
         start_ns = min([self._record.get("start_ns", self._now_ns), *known_starts])
-        self._write(start_ns=start_ns)
+        self._start_ns = start_ns
+        self._write(start_ns=start_ns, largest=self._largest)
         if start_ns >= self._now_ns:
             return None
         return Period(start_ns, self._record.get("end_ns", self._now_ns))
+
+    def note_outputs(self, paths: Iterable[str], arguments: Iterable[str]) -> None:
+        """Records the largest of the files that this attempt or an earlier one has written."""
+        values = [word.rpartition("=")[2].strip("./") for word in arguments]
+        known = self._largest | {path: [value for value in values if value in path] for path in paths}
+        sizes = {path: _size_since(path, self._start_ns) for path in known}
+        by_size = sorted(sizes, key=sizes.__getitem__)[-LARGEST_MAX:]
+        largest = {path: known[path] for path in by_size if sizes[path] >= LARGE_BYTES}
+        if largest != self._largest:
+            self._largest = largest
+            self._write(start_ns=self._start_ns, largest=largest)
+
+    def find_output_without_space(self, arguments: Iterable[str]) -> str | None:
+        """Returns an output that does not fit its disk twice, unless an argument that named it has changed."""
+        command = " ".join(arguments)
+        for path, values in self._largest.items():
+            size = _size_since(path, self._start_ns)
+            if size and all(value in command for value in values):
+                disk = shutil.disk_usage(path)
+                if disk.total and size > disk.free:  # a mounted bucket reports no size
+                    return path
+        return None
 
     def finish(self, remaining: Period | None = None) -> None:
         """Records a success. remaining: the period of runs with other arguments, which are still unfinished."""
@@ -53,7 +94,7 @@ class EarlierAttempts:
         with contextlib.suppress(OSError):  # there is none; a record that stays costs only needless copies
             os.unlink(self._path)
 
-    def _write(self, **fields: int) -> None:
+    def _write(self, **fields: object) -> None:
         with contextlib.suppress(OSError):  # a full disk must not keep the program from running
             os.makedirs(os.path.dirname(self._path), 0o700, exist_ok=True)
             job.write_json(self._path, fields)

@@ -433,6 +433,11 @@ class Run:
         if dry_run.is_requested():
             self._show_plan(found)
         keeper.check_store()
+        if found:
+            from reitos.autosave.files import repairs
+            repairs.run_start_ns = earlier_attempts.first_start(self._file.record)
+        else:
+            self._require_space()
         self._settle_command_files(bool(found and not found.fork))
         rebuilds_because = ""
         if found:
@@ -456,6 +461,13 @@ class Run:
                     self.fallback.fail(why)
                 raise Refused(self._describe_failure(failure))
         return tree
+
+    def _require_space(self) -> None:
+        """Refuses a new start that would stop at an earlier result. It precedes any change to the run file."""
+        if self.rank or continue_options.KEEP_FILES in continue_options.chosen():  # the other ranks would go on
+            return
+        if path := self._attempts.find_output_without_space(self._script.arguments):
+            raise Refused(message("new-start-needs-space", path=path))
 
     def _settle_command_files(self, is_continued: bool) -> None:
         """Takes back the run's files that its job's command has deleted or overwritten. Raises OSError."""
@@ -651,6 +663,8 @@ class Run:
 
     def _on_savepoint(self) -> None:
         run_identity.note_savepoint(self._file, self._keeper.running_cell)
+        with self._keeper.files.unobserved():
+            self._attempts.note_outputs(self._keeper.files.recent_paths(), self._script.arguments)
         self.fallback.on_savepoint()
         self._savepoints += 1
         self._signals.on_savepoint()

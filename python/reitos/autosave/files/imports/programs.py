@@ -21,7 +21,7 @@ from typing import Any
 from reitos.autosave.files.imports.view import View
 
 # With operands that a shell leaves as they are, apart from quotes.
-MKDIR = re.compile(r"""\bmkdir(?: +-p)?((?: +(?:'[^']+'|"[^"$`]+"|[\w./][\w./=+,:@-]*))+)(?= *($|[;&|\n]))""")
+MKDIR = re.compile(r"""\bmkdir(?: +-p)?((?: +(?:'[^']+'|"[^"$`]+"|[\w./][\w./=+,:@-]*))+)(?= *($|[;&|>\n]))""")
 
 
 class Programs:

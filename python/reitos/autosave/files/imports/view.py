@@ -7,8 +7,8 @@ are not part of the view.
 
 A file of more than overlay.COPY_BYTES_MAX is never copied. If the import truncates it, only appends to it or
 renames it, a private file takes its place, without the old contents. If the import opens it to change it in
-place, as with "r+" or SQLite, it gets the real file. Its writes are then real, and a notice
-names the file. What native code and programs do passes the view by, and is put back (repairs.py).
+place, as with "r+" or SQLite, it gets the real file. Its writes are then real, like those of native code and
+programs, which pass the view by. They are put back, or else a notice names the file (repairs.py).
 
 The views inherit from each other, so a change here also applies to the last two:
 
@@ -25,7 +25,7 @@ import os
 import shutil
 import stat
 
-from reitos.autosave.files import file_clock
+from reitos.autosave.files import file_clock, journal
 from reitos.autosave.files.nodes import Node, is_real_folder, survey
 from reitos.autosave.files.views import overlay
 from reitos.state.common.ignored_paths import is_output
@@ -131,6 +131,7 @@ class View(overlay.Overlay):
             # Here a write really changes an older file. The import needs its contents, as of a database, and
             # Overlay's refusal to copy it would fail an import that works in plain Python.
             self.large = survey([path]) | self.large
+            journal.before_update(path)
             return path
         return super().to_change(path)
 
