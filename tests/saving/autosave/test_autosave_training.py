@@ -396,6 +396,18 @@ def test_checkout_of_a_savepoint_leaves_the_cell_and_its_modes(nb):
     assert nb.value(observed) == "(1, True, torch.float32, False)"
 
 
+def test_program_reads_the_private_fields_of_restored_iterators(nb):
+    nb.run(PLAIN + "loader = DataLoader(loader.dataset, batch_size=4, num_workers=1)\n"
+           "names = [name for name in vars(iter(loader)) if 'reitos' not in name]")
+    nb.run_until_killed("finished = iter(loader)\nfor x, y in finished: step(x, y)\n"
+                        "running, idle = iter(loader), iter(loader)\nfor x, y in running: step(x, y)\n"
+                        "for x, y in loader: step(x, y)\n"
+                        "counts = finished._num_yielded, running._num_yielded, idle._num_yielded, [*finished]\n"
+                        "lacking = [name for name in names if not hasattr(idle, name)]")
+    nb.run("%reitos continue")
+    assert nb.value("counts, lacking, running._dataset is loader.dataset") == "((6, 6, 0, []), [], True)"
+
+
 def test_other_batches_do_not_stop_a_training(nb):
     nb.run(PLAIN + WORKERS.format(", worker_init_fn=lambda _: torch.seed()"))
     nb.run_until_killed(EPOCHS)

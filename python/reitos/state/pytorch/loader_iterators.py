@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
 from reitos import random_generators
+from reitos.analysis.names import codes
 from reitos.state.common import deviations, replays
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.mark import import_module
@@ -48,6 +49,26 @@ class Tasks:
         if self._recorded:
             return self._recorded.popleft()
         return next(self._sampler)
+
+
+class FinishedPass:
+    """Stands for an iterator whose workers have stopped. It keeps its numbers, such as `_num_yielded`."""
+
+    def __iter__(self) -> FinishedPass:
+        return self
+
+    def __next__(self) -> NoReturn:
+        raise StopIteration
+
+    def _shutdown_workers(self) -> None:
+        """They have stopped already."""
+
+
+@functools.cache
+def _list_private_names() -> set[str]:
+    """Returns those that the code of PyTorch's iterators uses, which differ between its versions."""
+    code = import_module(loader_passes.MODULE).__loader__.get_code(loader_passes.MODULE)
+    return {name for each in codes(code) for name in each.co_names if name[0] == "_" and name[-1] != "_"}
 
 
 class RestoredLoaderIterator:
@@ -83,6 +104,12 @@ class RestoredLoaderIterator:
     def _num_yielded(self) -> int:
         """Programs read this field of PyTorch's iterator for their own checkpoints."""
         return self.count_batches()
+
+    def __getattr__(self, name: str) -> Any:
+        """Gives programs the other parts of PyTorch's iterator. A probe for another name starts no workers."""
+        if name not in _list_private_names():
+            raise AttributeError(name)
+        return getattr(self._started(), name)
 
     def replay(self) -> None:
         """Repeats the finished tasks now, if there are any left to repeat."""
@@ -213,7 +240,8 @@ def reduce_with_workers(iterator: Any) -> tuple[object, ...]:
     if not is_repeatable(iterator):
         raise Unsaveable(stored_reason("unsaved-loader-iterator"))
     if iterator._shutdown:
-        return iter, ((),)
+        return FinishedPass, (), {name: value for name, value in vars(iterator).items()
+                                  if isinstance(value, int)}
     current = getattr(iterator, loader_passes.ATTRIBUTE)
     return RestoredLoaderIterator, (), {
         "_loader": current.loader, "_seed": iterator._base_seed, "_tasks": current.tasks,
