@@ -167,8 +167,8 @@ def _match_collection(saved: Call, live: Any) -> Pair | None:
 
 
 def _is_empty_constructor(saved: Call, live: Any) -> bool:
-    """Returns whether the call only makes an empty object like the live one, whose class is in Python."""
-    if solid_base(type(live)) is not object or saved.items or saved.pairs:
+    """Returns whether the call only makes an empty object like the live one, whose state is attributes."""
+    if solid_base(type(live)) not in (object, types.SimpleNamespace) or saved.items or saved.pairs:
         return False
     if any(saved.function is function for function in NEW_OBJECT):
         is_bare = len(saved.args) == 1 or saved.args[1:] == (object, None)

@@ -2,7 +2,7 @@
 
 | The fresh value                                                  | Gets                                   |
 | An iterator, loader, queue, environment or progress bar          | Only the learned parts that it holds   |
-| Numbers, records, arrays, weights, optimizers, random generators | The saved value                        |
+| Values, records, arrays, weights, optimizers, random generators  | The saved value                        |
 | Another object with attributes                                   | These, by the same rules               |
 | A model or a writer that cannot be filled in place               | A copy of the saved one                |
 | Any other object                                                 | Nothing, and is named                  |
@@ -188,6 +188,8 @@ class FloorLoader(Loader):
             return True
         if type(saved) is type(fresh) or _is(fresh, REPLACED) or self._holds_weights(saved):
             return True
+        if lookup(type(fresh), "__hash__") not in (None, object.__hash__) and not callable(fresh):
+            return True  # it is a value, such as a path or a date
         if isinstance(saved, Node) and not callable(fresh):
             self._left_out.add(id(saved))
         return False
