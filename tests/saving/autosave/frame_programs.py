@@ -20,6 +20,32 @@ def block(name):
 KEYWORDS = ", ".join(f"option_{i}={i}" for i in range(16))
 # name -> (the least number of boundaries, source)
 PROGRAMS = {
+    "loops in except blocks": (6, """
+def resume():
+    raise FileNotFoundError("last.pt")
+def main():
+    for attempt in range(2):
+        try:
+            resume()
+        except KeyError:
+            log.append("other")
+        except OSError as error:
+            if not error.args:
+                raise
+            with block("fresh"):
+                work()
+            log.append(error.args)
+        finally:
+            log.append("finally")
+    try:
+        resume()
+    except:
+        return 1 + work()
+try:
+    resume()
+except Exception:
+    log.append(main())
+"""),
     "long calls of a module's and an object's function": (4, f"""
 import types
 tools = types.SimpleNamespace(run=lambda **named: work(2, len(named)))

@@ -20,15 +20,7 @@ from reitos.state.frames.code_map import CodeMap, slot_names
 from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import RECEIVER, Delegate, Iteration, Refill, entry_of
 from reitos.state.frames.remainder import Remainder
-from reitos.state.frames.syntax import (
-    NEXT_ITEM,
-    Body,
-    Point,
-    block_of,
-    handles_end_of_iteration,
-    is_unpacked,
-    operands_before,
-)
+from reitos.state.frames.syntax import NEXT_ITEM, Body, Point, block_of, is_unpacked, operands_before
 from reitos.wording.messages import message
 
 NEWEST_PYTHON = 3, 15
@@ -112,7 +104,7 @@ class Stack:
             if isinstance(parent, comprehensions.Comprehension):
                 comprehensions.require_simple(parent, child)
                 self._read_comprehension(parent, comprehension)
-            elif isinstance(parent, ast.Try) and handles_end_of_iteration(child):
+            elif isinstance(parent, ast.Try) and isinstance(child, ast.ExceptHandler):
                 for _ in range(HANDLER_SLOTS):
                     self._read_slot()
             elif not isinstance(child, ast.stmt):

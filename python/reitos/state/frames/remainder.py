@@ -59,9 +59,10 @@ class Remainder:
         child = inner[0]
         if isinstance(child, ast.match_case):
             return ast.If(ast.Constant(True), self._rest(child.body, inner[1:]), [])
-        if isinstance(child, ast.ExceptHandler):  # see handles_end_of_iteration()
-            handler = replaced(child, body=self._rest(child.body, inner[1:]))
-            return replaced(node, body=[ast.Raise(child.type)], handlers=[handler], orelse=[])
+        if isinstance(child, ast.ExceptHandler):  # a new exception enters it, and gives the stack its layout
+            handler = replaced(child, type=None, name=None, body=self._rest(child.body, inner[1:]))
+            return replaced(node, body=[ast.Raise(ast.Name("Exception", ast.Load()))], handlers=[handler],
+                            orelse=[])
         if not isinstance(child, ast.stmt):
             return replaced(node, **self._operands(node, inner))
         field = block_of(node, child)

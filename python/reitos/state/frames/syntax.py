@@ -92,20 +92,17 @@ def walk_scope(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def block_of(parent: ast.AST, statement: ast.stmt) -> str:
-    """The field that holds the statement."""
+    """The field that holds the statement. Raises NotResumable if the rest of it cannot be re-entered."""
+    if isinstance(parent, ast.ExceptHandler):  # a re-entered one handles another exception (remainder.py)
+        rest = ast.Module(parent.body[parent.body.index(statement):], [])
+        if any(isinstance(node, ast.Raise) and not node.exc for node in walk_scope(rest)):
+            raise NotResumable(message("handling-exception", line=parent.lineno))
     if isinstance(parent, (ast.Module, ast.If, ast.For, ast.While, ast.With, ast.Try, ast.match_case,
                            ast.ExceptHandler)):
         for field in "body", "orelse":
             if statement in getattr(parent, field, ()):
                 return field
     raise NotResumable(message("inside-finally", line=statement.lineno))
-
-
-def handles_end_of_iteration(node: ast.AST) -> bool:
-    """Whether it is an `except StopIteration:` that has no use for the exception, so that a new one serves."""
-    if not isinstance(node, ast.ExceptHandler) or node.name or getattr(node.type, "id", "") != "StopIteration":
-        return False
-    return not any(isinstance(inner, ast.Raise) for inner in walk_scope(node))
 
 
 def operands_before(parent: ast.AST, child: ast.AST) -> list[ast.AST]:

@@ -22,7 +22,6 @@ from reitos.state.frames.syntax import (
     BEFORE,
     Body,
     Point,
-    handles_end_of_iteration,
     number_of,
     operands_before,
     replaced,
@@ -87,8 +86,6 @@ def _has_same_form(old: ast.AST, new: ast.AST) -> bool:
         return isinstance(new, CALLING_STATEMENTS)
     if type(old) is not type(new) or _loop_variables(old) != _loop_variables(new):
         return False
-    if isinstance(old, ast.ExceptHandler):
-        return handles_end_of_iteration(new)
     # A `with` needs one saved context manager for each item.
     return len(getattr(old, "items", ())) == len(getattr(new, "items", ()))
 
