@@ -113,6 +113,18 @@ def test_continued_cell_keeps_only_the_cost_that_recurs():
         assert schedule.expected_interval() == pytest.approx(expected_interval)
 
 
+def test_training_does_not_pay_for_the_saves_of_its_set_up():
+    now = 0.0
+    schedule = Schedule(60, lambda: now)
+    for cost in 0.4, 0.4, 0.4, 50:
+        started = now + max(0, schedule.seconds_until_due())
+        now = started + cost
+        schedule.record_save(started, True)
+    assert schedule.planned_wait > 600
+    schedule.forget_costs()
+    assert schedule.seconds_until_due() == pytest.approx(60)
+
+
 def test_savepoints_resume_once_the_cause_of_slow_ones_has_passed():
     now = 0.0
     schedule = Schedule(60, lambda: now)

@@ -41,8 +41,9 @@ print(notice.text)
     (600, [6, 6], 600, True, "None"),
     (60, [1, 1], 900, False, "None"),
     (60, [6, 6], 400, False, "7 min apart, because each one takes 6 s. The variable that costs most is w"),
+    (60, [1, 1, 1, 1, 60], 60, False, "min apart, because each one takes 60 s"),
     (60, [1, 1], 480, True, "about 8 min apart, because writing one to disk takes that long. The variable"),
-], ids=["short", "first pause", "chosen", "long iteration", "pause", "disk"])
+], ids=["short", "first pause", "chosen", "long iteration", "pause", "outlier", "disk"])
 def test_when_it_is_reported(interval, pauses, gap, was_writing, expected):
     code = VIRTUAL_TIME.format(interval=interval, pauses=pauses, gap=gap, was_writing=was_writing)
     assert expected in subprocess.check_output([PYTHON, "-c", code], cwd=BUILD / "python", text=True)

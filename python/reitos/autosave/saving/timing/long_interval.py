@@ -110,6 +110,9 @@ class LongInterval:
         if schedule.expected_interval() > limit:
             seconds = schedule.expected_interval()
             why = message("savepoint-is-slow", seconds=schedule.expected_cost)
+        elif schedule.planned_wait > limit:  # one slow save has used up the budget
+            seconds = schedule.planned_wait
+            why = message("savepoint-is-slow", seconds=schedule.last_cost)
         elif was_writing and gap > max(limit, 2 * schedule.interval):
             seconds = gap
             why = message("disk-is-slow")

@@ -55,6 +55,7 @@ class Schedule:
         self._started = self._last_resumable = self._last_save = clock()
         self._spent = self._last_cost = 0.0
         self.expected_cost = 0.0  # of the next save
+        self.planned_wait = 0.0  # after the last resumable save; one slow save can make it exceed the interval
         self._charged = self._forgiven = 0.0  # parts of _spent: what counts against the budget, and outliers
         # Of the search for boundaries since the last save. It is charged with the next one, because a search
         # that used up the budget would end itself before it has found anything.
@@ -101,6 +102,12 @@ class Schedule:
         """For a cell that has been loaded after a crash. It keeps the interval that this cost had led to."""
         self._started = self._last_resumable = self._last_save = self._clock()
         self._last_cost = self.expected_cost = expected_cost
+
+    def forget_costs(self) -> None:
+        """For a cell whose training starts. The saves of its set-up say nothing about the next ones."""
+        if self._saves:
+            self._charged = self._last_cost = self.expected_cost = self.planned_wait = 0.0
+            self._saves = 0
 
     def expected_interval(self) -> float:
         """Between resumable saves from now on, if the loop's iterations are short."""
@@ -228,3 +235,4 @@ class Schedule:
         if resumable:
             self._last_resumable, self._has_retried = now, False
             self.skips_interval = False
+            self.planned_wait = self.seconds_until_due()
