@@ -31,7 +31,7 @@ TEXTS = {
     "background-work-ended": "Background work was not restarted: {work}. Variables that it was modifying may be inconsistent.",
     "backward-pending": "an autograd graph was waiting for backward()",
     "backward-without-graph": "Cannot differentiate through this tensor: the kernel was restored, and autograd graphs are not saved. Run the forward pass again, or call detach() to use the value as a constant.",
-    "batch-differs": "The workers of a restored DataLoader no longer produce the same batch {number}: the data has changed, or their random choices could not be restored.",
+    "batch-differs": "The samples will differ, because the workers of a DataLoader no longer produce the same batch {number}: the data has changed, or they draw random numbers without a fixed seed.",
     "batches-differed": "It got other batches or items than the saved run. With --apply, that only causes a warning.",
     "being-reentered": "it was still being re-entered",
     "being-traced": "a debugger or coverage tool was tracing it",
@@ -304,6 +304,7 @@ TEXTS = {
     "finished-run-not-released": "The savepoints of the finished run were not deleted: {why}.",
     "first-savepoint-not-due": "A cell takes its first after {seconds:g} s, between two iterations of a loop.",
     "fix-crash-first": "Fix the cause of the crash before you repeat that work",
+    "floor-keeps-steps": "A running loop over a plain range or list takes its new length. Any other, such as one in a progress bar, may keep the number of steps that it had left.",
     "floor-lacks-object": "a part of a model or an optimizer was not saved",
     "floor-lacks-weights": "the set-up has not made the saved weights",
     "flush-failed": "Cannot flush {files}: {why}",
@@ -1231,6 +1232,7 @@ TEXTS = {
     "waiting-for-program": "it was waiting for a program, and not between two iterations of a loop; to protect that program, use `reitos run --resume -- COMMAND`",
     "waiting-for-ranks": "it was waiting for its ranks; to protect those, use `reitos run --resume -- torchrun SCRIPT`",
     "waiting-for-saving-ranks": "it was waiting for its ranks, which take their own savepoints",
+    "waiting-for-thread": "it was waiting for another thread, and only the main thread's loops take savepoints",
     "wandb-rows-buffered": "The wandb run {run} may lack the last rows that were logged before the kernel stopped, because wandb {version} buffers them. Upgrade wandb to keep them.",
     "went-back": "This goes back in the run. Its later variables stay in {places}.",
     "whole-cell": "the cell",
@@ -1279,6 +1281,7 @@ TEXTS = {
     "working-directory-moved": "The notebook has moved, so the working directory is {new} instead of {old}.",
     "working-directory-renamed": "The working directory {old} was renamed to {new}.",
     "working-directory-stayed": "The notebook has moved to {new}, but the working directory that it chose is still {old}.",
+    "would-repeat-training": "continuing from this loop would repeat the training before it",
 }
 
 HOST_TEXTS: dict[str, dict[str, str]] = {

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import run_status
 from cli import BUILD
-from killed_scripts import RUN, cli, kill, results, run_plainly  # noqa: F401 - `cli` is a fixture
+from killed_scripts import RUN, WHOLE, cli, kill, results, run_plainly  # noqa: F401 - `cli` is a fixture
 
 sys.path.insert(0, str(BUILD / "python"))
 
@@ -141,6 +141,30 @@ PROGRAMS = {
             loss = model.step(0)
         print("result", model.w, env.inner.statistics["image"].mean, tally.total)
         """,
+    "namespace and values": """
+        import datetime, pathlib, types
+        model, day = Model(), datetime.date(2020, 1, 1)
+        settings = types.SimpleNamespace(rate=1.0, best=pathlib.Path("none"), scale=lambda x: 2 * x)
+        for count in range(12):
+            loss = model.step(0)
+            settings.rate /= 2
+            if count == 2:
+                settings.best, day = pathlib.Path("step-2"), datetime.date(2020, 1, 2)
+        print("result", model.w, settings.scale(settings.rate), settings.best, day)
+        """,
+    "except block": """
+        def train():
+            model = Model()
+            for epoch in range(3):
+                for batch in batches():
+                    loss = model.step(batch)
+                open("last.pt", "w").close()
+            print("result", model.w, model.steps)
+        try:
+            open("last.pt").close()
+        except OSError:
+            train()
+        """,
     "missed validation": """
         model, SAVED = Model(), 99
         for turn in itertools.count():
@@ -172,6 +196,87 @@ def test_floor_keeps_the_weights_and_the_steps(cli, name):  # noqa: F811
     assert ("running iteration is left out" in line) == (name == "missed validation")
     assert "pass over the data" not in line and "step 3\n" not in second.out
     assert results(second.out) == run_plainly(cli)
+
+
+SETTINGS = """
+    def main():
+        model, total, rate = Model(), 0, 1
+        {}
+        for epoch in range(3):
+            for batch in range(5):
+                loss = model.step(batch)
+                total += rate * 1
+        print("result", model.steps, total)
+    main()
+    """
+
+
+@pytest.mark.parametrize("gap", ["", "model.shared = __import__('multiprocessing').Value('i')"],
+                         ids=["whole", "gaps"])
+def test_floor_takes_edits_with_consent(cli, gap):  # noqa: F811
+    kill_training(cli, SETTINGS.format(gap))
+    script = Path(cli.work, "train.py")
+    text = "import json\n" + script.read_text().replace("rate * 1", "rate * 10")
+    text = text.replace("range(3)", "range(4)").replace("range(5)", "range(6)")
+    script.write_text(text.replace("0, 1\n", "0, 1 / 0\n"))
+    for options in [], ["--apply"]:
+        assert "Starting from the beginning" not in cli(*RUN, *options, rc=2).err
+    script.write_text(text.replace("0, 1\n", "0, 2\n"))
+    done = cli(*RUN, "--apply")
+    assert done.out.startswith("step 8\n") and "only what the run had learned" in done.err, done.err
+    assert results(done.out) == [f"result 23 {7 + 16 * 20}"]
+
+
+@pytest.mark.parametrize("seconds", [0, 1000], ids=["short", "long"])
+def test_change_that_no_way_takes_stops_a_long_training(cli, seconds):  # noqa: F811
+    kill_training(cli, f"""
+        from autosave_cues import work_for
+        model = Model()
+        work_for({seconds})
+        for count in range(12):
+            loss = model.step(0)
+        """)
+    Path(cli.work, "handles.py").write_text(LIBRARY + "def added(): pass\n")
+    done = cli(*RUN, "--as-saved", rc=2 if seconds else 0)
+    assert "handles changed" in done.err or not seconds
+    assert ("Starting from the beginning" in done.err) == (not seconds), done.err
+
+
+def test_clean_up_after_an_error_takes_no_savepoint(cli):  # noqa: F811
+    kill(cli, """
+        model = Model()
+        for count in range(8):
+            try:
+                loss = model.step()
+                save_if(count == 2)
+                assert count < 5 or is_continued()
+            except AssertionError:
+                for file in range(4):
+                    save_if(file == 1, "b"); kill_if(file == 3)
+                sys.exit(1)
+        """, WHOLE)
+    assert cli(*RUN).out.startswith("step 4\n")
+
+
+def test_training_in_an_except_block_is_restored(cli):  # noqa: F811
+    kill(cli, """
+        model = Model()
+        try:
+            open("last.pt").close()
+        except OSError as error:
+            for count in range(12):
+                loss = model.step()
+                cues(count)
+            print("result", model.w, error)
+        """, WHOLE)
+    second = cli(*RUN)
+    assert second.out.startswith("step 7\n") and "set-up" not in second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_inexact_run_with_gaps_gets_the_result_that_it_was_promised(cli):  # noqa: F811
+    kill_training(cli, SETTINGS.format("model.shared = __import__('multiprocessing').Value('i')"))
+    assert "Not verified" in cli(*RUN).err
 
 
 def test_later_savepoints_expect_the_floor(cli):  # noqa: F811
@@ -297,6 +402,50 @@ def test_damage_stops_the_floor(cli):  # noqa: F811
             model.w *= scale
         """)
     assert "Stopped: " in cli(*RUN, rc=1).err
+
+
+@pytest.mark.parametrize("seconds", [0, 2000], ids=["short", "long"])
+def test_loop_after_the_training_must_be_worth_repeating_it(cli, seconds):  # noqa: F811
+    kill(cli, f"""
+        work_for = int
+        if not os.path.exists("undisturbed"):
+            from autosave_cues import work_for
+        model = Model()
+        work_for(1000)
+        for count in range(8):
+            loss = model.step()
+            save_if(count == 5)
+        work_for({seconds})
+        for row in range(6):
+            print("row", row, model.steps.value)
+            save_if(row == 2, "b"); kill_if(row == 4)
+        print("result", model.w)
+        """)
+    second = cli(*RUN)
+    assert second.out.startswith("step 1\n" if seconds else "step 7\n"), second.err
+    assert results(second.out) == run_plainly(cli)
+
+
+def test_savepoint_of_the_set_up_does_not_keep_a_training_from_its_own(cli):  # noqa: F811
+    kill(cli, """
+        def show_step():
+            if not os.path.exists("undisturbed"):
+                cell = sys.modules["reitos.autosave.service"]._active
+                cell.rebuilding._blocked_since = time.monotonic() - 20
+                cell.after_optimizer_step()
+        class Trainer:
+            def __init__(self):
+                model = Model()
+                for count in range(12):
+                    loss = model.step()
+                    show_step(); cues(count)
+                print("result", model.w)
+        for shard in range(3):
+            save_if(shard == 1, "set-up")
+        Trainer()
+        """, "import time\n" + WHOLE)
+    second = cli(*RUN)
+    assert second.out.startswith("step 7\n") and results(second.out) == run_plainly(cli)
 
 
 WHY = message("being-traced")

@@ -65,6 +65,22 @@ def test_a_command_that_has_a_savepoint_is_told_its_time(nb):
     assert last == ""
 
 
+@pytest.mark.parametrize("start", ["thread = threading.Thread(target=train)\nthread.start()\nthread.join()",
+                                   "with ThreadPoolExecutor() as pool: list(pool.map(train, [0]))"],
+                         ids=["thread", "executor"])
+def test_a_loop_in_a_thread_is_named_as_the_cause(nb, start):
+    result = nb.run("""import sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
+def train(seed=0):
+    protection, deadline = service._active.protection, time.monotonic() + 30
+    while not protection._cause and time.monotonic() < deadline:
+        time.sleep(0.05)
+        if sys._current_frames()[threading.main_thread().ident].f_globals["__name__"] == "threading":
+            make_overdue()
+""" + start)
+    assert "only the main thread's loops take savepoints" in history_of_warning(result)[0]
+
+
 def test_a_slow_import_gets_no_warning(nb, cue_daemon):
     Path(cue_daemon.env["PYTHONPATH"], "slow_library.py").write_text(f"{SET_UP}make_overdue()")
     assert not nb.run("import slow_library").of("display_data")

@@ -50,7 +50,7 @@ IMPORTS_MAX_S = 600  # from the run's start; after that, an import may hang or b
 # A run with these causes keeps its verdict, because its next savepoint follows the running iteration.
 LONG_ITERATION_CODES = {"iteration-not-ended", "ranks-not-aligned"}
 # The run is in one long step. Which of these describes it changes from moment to moment.
-LONG_STEP_CODES = {"not-in-loop", "inside-package", "ranks-late", *LONG_ITERATION_CODES}
+LONG_STEP_CODES = {"not-in-loop", "inside-package", "waiting-for-thread", "ranks-late", *LONG_ITERATION_CODES}
 BUSY_CODES = LONG_STEP_CODES | call_stack.NOT_AT_BOUNDARY_CODES
 WAIT_CODES = BUSY_CODES - LONG_STEP_CODES | {"waiting-for-ranks", "waiting-for-saving-ranks"}
 # These obstacles do not pass. A script has no status bar, so it reports them at once.
@@ -240,7 +240,7 @@ class Protection:
         if self._execution.where and not self._execution.obstacle:
             if self._queue.waiting and self._activity.is_held_up_by_store:
                 return False  # long_interval.py reports a slow disk
-            interval = self._schedule.expected_interval()
+            interval = max(self._schedule.expected_interval(), self._schedule.planned_wait)
         return _is_long_ago(self._saved_at, interval)
 
     def _is_importing(self, frame: types.FrameType) -> bool:
@@ -266,11 +266,16 @@ class Protection:
             return message("iteration-not-ended")
         return obstacle
 
-    def _report_overdue(self, wait: str) -> None:
+    def _report_overdue(self, wait: str, waits_for_thread: bool) -> None:
         why = self._find_cause(wait)
         is_loop_new = not _is_long_ago(self._outside_loops_at, self._schedule.interval)
         if is_loop_new and code_of(why) == "iteration-not-ended":
             return  # the time went into what came before the loop
+        # A loop that has taken a savepoint may only be waiting for one long task.
+        code = code_of(why)
+        is_long_iteration = self._execution.where and code in LONG_ITERATION_CODES
+        if waits_for_thread and code in LONG_STEP_CODES and not is_long_iteration:
+            why = message("waiting-for-thread")
         if not is_enabled():
             if code_of(why) in BUSY_CODES:
                 return
@@ -287,6 +292,7 @@ class Protection:
             return
         wait = call_stack.find_wait_for_children(frame)
         is_excused = self._is_importing(frame) or _waits_for_user(frame)
+        waits_for_thread = frame.f_globals.get("__name__") == "threading"
         del frame  # its function may return while this thread reads files, and its variables must die then
         self._of_children = self._read_children(wait)
         self._note_place()
@@ -294,7 +300,7 @@ class Protection:
         if is_excused or self._children_save(wait) or gate.is_waiting() or self._schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
-            self._report_overdue(wait)
+            self._report_overdue(wait, waits_for_thread)
         if self._has_lasted() and is_enabled() and self._is_rehearsed():
             if outcome := self._rehearsals.poll():
                 self._on_rehearsed(outcome)

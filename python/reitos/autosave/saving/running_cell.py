@@ -542,6 +542,7 @@ class RunningCell:
                 self._decline_at(self.obstacles.by_site[site], levels)
                 self._boundaries.skip(frame)
                 return
+            self.rebuilding.require_no_clean_up(levels)
             if self._awaits_backward(levels):
                 return
             self.capturing.emit()
@@ -786,6 +787,8 @@ class RunningCell:
         """
         if threading.current_thread() is not threading.main_thread():
             return
+        if not self.rebuilding.step_lines and not self.rebuilding.has_saved_training:
+            self.schedule.forget_costs()
         self.rebuilding.step_lines, self._stepped_at = read_lines(), time.monotonic()
         if self.schedule.snapshot_is_due(False):
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))

@@ -17,8 +17,9 @@ Two kinds of process cannot replace themselves: one that is killed, as for lack 
 torch.multiprocessing has started or that uses MPI. They leave a record in the run file, and a later attempt
 falls back.
 
-A refusal that the user can answer is no failure, and nor is a store that does not answer in time. With --from,
---dry-run or REITOS_CONTINUE=kept, and on a return from the queue, any failure remains a refusal.
+A refusal that the user can answer is no failure, and nor is a store that does not answer in time. Nor does a
+long training start over for a change that no way takes, because the user can undo it. With --from, --dry-run or
+REITOS_CONTINUE=kept, and on a return from the queue, any failure remains a refusal.
 """
 
 from __future__ import annotations
@@ -101,6 +102,7 @@ class Fallback:
         self._stored: dict[str, Any] = {}  # as Failures.failed, from earlier commands
         self._has_raised = False  # the present way has failed after its load
         self._trains = False  # the chosen savepoint's loop does
+        self._is_long_training = False  # it also holds too much work to start over unasked
         keeper.files.rewinding.subscribe(self.finish)
         keeper.files.rewinding.subscribe(file.confirm_kept)
 
@@ -155,9 +157,11 @@ class Fallback:
 
     def choose_way(self, found: Autosave, gather: Gather) -> str:
         """Returns why to rebuild the savepoint, or an empty string to restore it. All ranks must call it."""
+        from reitos.autosave.records.ladder import LITTLE_WORK_S
         ladder = self._list_ways(found, gather)
         self._ways, self._reason = ladder
         self._trains = found.trains
+        self._is_long_training = found.trains and found.work_s >= LITTLE_WORK_S
         if self._is_watching and self.origin:
             self._prepare(message("load-crashed"))
         return ladder.rebuilds_because
@@ -236,6 +240,10 @@ class Fallback:
     def fail(self, why: str) -> None:
         """Replaces the program, or raises Refused. Returns only if the failure is to remain a refusal."""
         if not self._is_watching:
+            return
+        left = {*self._ways[1:], *self._stored}
+        may_take_change = RESTORE in left if self._meeting else bool(left)  # ranks take one only by restoring
+        if self._is_long_training and has_code(why, CHANGE_CODES) and not may_take_change:
             return
         why = self._tell_other_ranks(why)
         if self._stored and has_code(why, CHANGE_CODES):  # which may have repaired what they raised

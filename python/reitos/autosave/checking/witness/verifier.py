@@ -169,6 +169,7 @@ class Verifier:
         self._stop = stop
         self._log = savepoint.undo_log
         self._earlier = savepoint.verification
+        self._is_awaited = bool(savepoint.gaps and not savepoint.gaps.feeders)  # a notice has promised a result
         self._store = store
         self._pid = os.getpid()
         self._folder = self._files.find_log(self._log)
@@ -311,7 +312,7 @@ class Verifier:
         inexact = deviations.listed()
         if inexact and result.state != PENDING and not result.has_stopped:  # the user has been told
             result = Verification(NOT_VERIFIED, message("witness-inexact", why=inexact[0]), result.steps)
-            is_shown = False
+            is_shown &= self._is_awaited
         elif deviations.files_may_differ and result.state in (VERIFIED, CLOSE):
             result = Verification(NOT_VERIFIED, message("witness-files-differ"), result.steps)
         self._report(result, is_shown)

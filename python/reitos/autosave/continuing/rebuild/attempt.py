@@ -98,9 +98,11 @@ class Attempt:
         self._cell = cell
         self._command = command
         self._pid = os.getpid()
-        # Any other savepoint takes its changes by being restored, or not at all.
-        takes_changes = autosave.gaps and not cell.ranks
-        if not takes_changes or continue_options.AS_SAVED in continue_options.chosen():
+        # A savepoint takes its changes by being restored or, if it has gaps, rebuilt. The floor takes them once
+        # that has failed, which it has not if feeders have put the floor first.
+        self._is_floor_last = autosave.trains and not (autosave.gaps and autosave.gaps.feeders)
+        takes_changes = self._is_floor_last if ways.is_floor(command.rebuilds_because) else autosave.gaps
+        if not takes_changes or cell.ranks or continue_options.AS_SAVED in continue_options.chosen():
             corrections = None
         self._corrections = corrections
         self._changes: Changes | None = None  # if the attempt can take any
@@ -171,8 +173,13 @@ class Attempt:
         seconds = ADVANCE_MIN_S + self._autosave.work_s
         if self._cell.execution.gather is not evidence.alone:
             seconds = math.inf
-        self._floor = Loops(self._autosave.loop_counts or [], seconds)
-        self._corrections = None
+        self._floor = Loops(self._autosave.loop_counts or [], seconds, self._find_edited_progress)
+
+    def _find_edited_progress(self, depth: int, index: int) -> int | None:
+        """Returns progress_of() for an iterator on a saved stack, if an edit may have changed its length."""
+        if not self._is_edited and continue_options.APPLY not in continue_options.chosen():  # as for a module
+            return None
+        return self._find_progress(self._steps[depth].stack[index])
 
     def _read_outline(self) -> None:
         with self._image() as image:
@@ -204,7 +211,7 @@ class Attempt:
             if self._is_edited:
                 self._steps = steps
                 self._shapes = [shape_of(steps[0].body)]
-                self._changes.draft(plan)
+                self._changes.draft(plan, is_floor=self._floor is not None)
         elif changed:
             what = abridged(list(dict.fromkeys(changed)))
             raise NotResumable(message("rebuild-failed", why=message("rebuild-changed", what=what)))
@@ -244,12 +251,13 @@ class Attempt:
         if self._cell.rebuilding.is_setting_up and os.getpid() == self._pid and self._follower.is_displaced():
             self.give_up(message("being-traced"))
 
-    def give_up(self, why: str) -> NoReturn:
+    def give_up(self, why: str, is_load_failure: bool = False) -> NoReturn:
         self._follower.stop()
         self._outputs.abandon()
         for notice in self._outputs.notices:
             self._cell.notices.show(notice, True)
-        if self._is_edited:  # the savepoint may be sound, so the run must not start over
+        floor_may_help = is_load_failure and self._is_floor_last and not self._floor
+        if self._is_edited and not floor_may_help:  # the savepoint may be sound, so the run must not start over
             self._cell.rebuilding.fail(message("real-set-up-failed", why=why))
         self._cell.rebuilding.fail(message("rebuild-failed", why=why))
 
@@ -298,10 +306,10 @@ class Attempt:
                 self._cell.rebuilding.reason = message("only-floor", why=error)
                 self._take_floor()
                 return self.arrive(levels, stop, is_last)
-            self.give_up(reason_of(error))
+            self.give_up(reason_of(error), isinstance(error, Mismatch))
         except Exception as error:
             self._cell.notices.log_error("cannot load a savepoint into the set-up's objects")
-            self.give_up(message("load-raised", error=text_of(error)))
+            self.give_up(message("load-raised", error=text_of(error)), is_load_failure=True)
 
     def _load(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
         """Returns False, and has changed nothing, if the set-up is to go on."""
@@ -321,7 +329,10 @@ class Attempt:
         pairing = Pairing(saved)
         if self._floor:
             pairing = FloorPairing(saved)
-            points = cut_to_running(stored, levels)
+            if not self._is_edited:
+                points = cut_to_running(stored, levels)
+            elif [level.point for level in levels] != points:  # corrections start from the saved points
+                raise NotResumable(message("rebuild-changed", what="its code"))
             # The libraries' state stays fresh. Its entries have a space in their names.
             saved.variables = {name: value for name, value in saved.variables.items() if " " not in name}
         frames = Frames(stored, levels, stop, points)
@@ -433,7 +444,7 @@ class Attempt:
         if running.work:
             spared_work.record(cell, running.work, is_script=cell.host.is_script)
         self._changes = self._corrections = None  # they hold the loaded frames
-        cell.rebuilding.end_set_up(self._autosave.gaps)
+        cell.rebuilding.end_set_up(self._autosave.gaps, self._autosave.trains)
         cell.protection.on_continued()
         cell.witness.verify(self._verifier, self._output, running.witnessed,
                             self._is_edited or bool(cell.execution.inexact), levels)

@@ -1,4 +1,4 @@
-"""Lets a script whose savepoint has gaps continue with edited code and other inputs.
+"""Lets a script continue with edited code and other inputs if its savepoint has gaps, or on the floor.
 
 Such a savepoint loads only into the objects of a running set-up, so the user is asked before its values can be
 compared. The edited set-up then runs, along the saved route as relocate() finds it in the new code. Loading the
@@ -72,9 +72,11 @@ class Changes:
         self._inputs = inputs
         self.new_paths: set[str] = set()  # set by apply(): those that only the edited set-up uses
 
-    def draft(self, plan: ChangePlan) -> None:
+    def draft(self, plan: ChangePlan, is_floor: bool) -> None:
         """Adds the lines that ask for consent."""
         plan.add(Change(Kind.SETTING, "the set-up", Verdict.CONFIRM, note=message("rebuild-takes-changes")))
+        if is_floor:
+            plan.add(Change(Kind.SETTING, "loops", Verdict.CONFIRM, note=message("floor-keeps-steps")))
         if self._running.workers and any(self._running.workers["states"].values()):
             note = message("workers-keep-values")
             plan.add(Change(Kind.SETTING, "workers", Verdict.CONFIRM, note=note, notice=note))

@@ -15,9 +15,11 @@ import ast
 import itertools
 import time
 import types
+from collections.abc import Callable
 from typing import Any
 
 from reitos import _state
+from reitos.autosave.continuing.corrections.running_loops import progress_of
 from reitos.autosave.continuing.following.follower import Destination, Follower, Visit
 from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.frames import loop_counts
@@ -70,18 +72,30 @@ def _set_iterator(frame: types.FrameType, slot: int, iterator: Any) -> None:
 
 
 class Loops:
-    """The running loops of one attempt. Each iterator may take `seconds` to come to its place."""
+    """The running loops of one attempt. Each iterator may take `seconds` to come to its place.
 
-    def __init__(self, counts: loop_counts.Counts, seconds: float) -> None:
+    find_progress(depth, index) gives the saved progress of an iterator on a stack, if its length may differ.
+    """
+
+    def __init__(self, counts: loop_counts.Counts, seconds: float,
+                 find_progress: Callable[[int, int], int | None]) -> None:
+        self._find_progress = find_progress
         self._counts = counts
         self._seconds = seconds
         self._held: list[tuple[types.FrameType, int, Any]] = []  # outer iterators, out of their slots
+
+    def _find_count(self, depth: int, key: str, iterator: Any) -> list[int]:
+        """Returns the count at which the iterator is in its place. A saved count may be of the items left."""
+        progress = progress_of(iterator)
+        if progress is not None and key.isdecimal() and (saved := self._find_progress(depth, int(key))):
+            return [count + saved - progress for count in loop_counts.count(iterator)]
+        return self._counts[depth].get(key, [])
 
     def pass_outer(self, depth: int, level: Level) -> None:
         """Makes the `for` loop that is about to start give the item that was running."""
         stack = level.stack()
         index = len(stack.values) - 1
-        saved = self._counts[depth].get(str(index), [])
+        saved = self._find_count(depth, str(index), stack.values[index])
         if last := advance(stack.values[index], saved, self._seconds):
             self._held.append((level.frame, stack.slots[index], stack.values[index]))
             _set_iterator(level.frame, stack.slots[index], iter(last))
@@ -90,9 +104,9 @@ class Loops:
         """Brings all iterators to their place, and reports if a loop has to repeat steps."""
         while self._held:
             _set_iterator(*self._held.pop())
-        for level, counts in zip(levels, self._counts, strict=False):
+        for depth, level in enumerate(levels[:len(self._counts)]):
             for key, iterator in loop_counts.list_iterators(level).items():
-                saved = counts.get(key, [])
+                saved = self._find_count(depth, key, iterator)
                 advance(iterator, saved, self._seconds)
                 if not key.isdecimal():
                     continue

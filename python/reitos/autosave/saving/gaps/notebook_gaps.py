@@ -118,12 +118,12 @@ class NotebookRebuilding(Rebuilding):
         self.is_possible = True
         return True
 
-    def end_set_up(self, gaps: Gaps | None) -> None:
+    def end_set_up(self, gaps: Gaps | None, trains: bool) -> None:
         if gaps:
             self._set_up = gaps
             self.incomplete = set(gaps.incomplete)
             self.is_possible = True
-        super().end_set_up(gaps)
+        super().end_set_up(gaps, trains)
 
     def _review_rehearsal(self) -> None:
         """Protects a cell whose savepoint has not loaded on trial, if its set-up can make the variable."""

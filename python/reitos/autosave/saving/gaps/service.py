@@ -8,6 +8,9 @@ reported, and that boundary is not tried again with gaps, unless its loop turns 
 
 A loop below a running generator or a constructor cannot be re-entered. Its boundaries count once the cell has
 found no other for a while, and such a savepoint can only be rebuilt too.
+
+After a training, such savepoints have no floor, and their set-up would include that training. So they replace
+the training's last savepoint only once as much work has followed it as it holds.
 """
 
 from __future__ import annotations
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
 UNSAVED_CODES = {"value-unsaved"}
 NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
+RESTORABLE_KEPT_S = 600  # the same, if its last savepoint was in such a loop
 NAMES_MAX = 20
 WORKER_FAILURES_MAX = 3  # in a row; a worker that is busy once must not cost the run its exactness
 
@@ -74,6 +78,7 @@ class Rebuilding:
         self.give_up: Callable[[str], NoReturn]  # the same, for a cause that the host has found
         self._required = ""  # why no savepoint can be restored, whatever it holds
         self.step_lines: dict[int, int] = {}  # of the last step of an optimizer; the cell sets it
+        self.has_saved_training = False  # the last savepoint lies in a loop that trains
         # The boundaries at which gaps have not helped, and whether their loops were known to train then.
         self._hopeless: set[tuple[Site, bool]] = set()
         self._blocked_since: float | None = None  # from then on, searches have found no loop to re-enter
@@ -92,11 +97,12 @@ class Rebuilding:
         self.give_up = give_up
         self.is_setting_up = self._schedule.is_held = True
 
-    def end_set_up(self, gaps: Gaps | None) -> None:
+    def end_set_up(self, gaps: Gaps | None, trains: bool) -> None:
         """Lets the cell take savepoints again, in the manner of the one that it has loaded."""
         self.is_setting_up = self._schedule.is_held = False
         self._schedule.restart_interval()
         self._execution.gaps = gaps
+        self.has_saved_training = trains
         self.keeps_gaps |= bool(gaps and gaps.kinds)
         if gaps and code_of(gaps.why) == "loop-not-reentered":
             self._not_reentered = gaps.why
@@ -115,12 +121,14 @@ class Rebuilding:
     def on_search(self, obstacle: str | None) -> bool:
         """Takes why the innermost frames have no boundary, if so. Returns whether to search them after all."""
         now = time.monotonic()
-        has_restorable = self._execution.where is not None and self._execution.gaps is None
-        if not self.is_possible or has_restorable or code_of(obstacle) not in NOT_REENTERED_CODES:
+        if not self.is_possible or code_of(obstacle) not in NOT_REENTERED_CODES:
             self._blocked_since = None
             return False
         self._blocked_since = self._blocked_since or now
         patience = 0 if self._schedule.urgent else min(BLOCKED_MAX_S, self._schedule.interval / 2)
+        has_restorable = self._execution.where is not None and self._execution.gaps is None
+        if has_restorable and (self.has_saved_training or not self.step_lines):  # and not just of the set-up
+            patience = RESTORABLE_KEPT_S
         if self._code.passes_any_call or now - self._blocked_since < patience:
             return False
         self._not_reentered = message("loop-not-reentered")
@@ -134,11 +142,27 @@ class Rebuilding:
         """
         return self._trains(*_list_loops(levels)[-1])
 
-    def is_in_training(self, levels: list[Level]) -> bool:
-        """Returns whether any running loop trains, as that of the epochs around a validation does."""
+    def is_in_training(self, levels: list[Level], below_line: int = 0) -> bool:
+        """Returns whether any running loop trains, as that of the epochs around a validation does.
+
+        A loop of the first level counts only if it starts below `below_line`.
+        """
         if any(map(progress.ask_adapter, levels)):  # a trainer, whose loops may be in other objects' methods
             return True
-        return any(self._trains(level, loop) for level, loop in _list_loops(levels))
+        return any(self._trains(level, loop) for level, loop in _list_loops(levels)
+                   if level is not levels[0] or loop.lineno > below_line)
+
+    def require_no_clean_up(self, levels: list[Level]) -> None:
+        """Raises NotResumable in an `except` block, unless that block trains or only ends an iteration.
+
+        Other blocks usually clean up after an error, and a savepoint there would hide the loop that has failed.
+        """
+        for index, level in enumerate(levels):
+            for node in level.path:
+                if not isinstance(node, ast.ExceptHandler) or getattr(node.type, "id", "") == "StopIteration":
+                    continue
+                if not self.is_in_training(levels[index:], node.lineno):
+                    raise NotResumable(message("handling-exception", line=node.lineno))
 
     def _trains(self, level: Level, loop: ast.stmt) -> bool:
         from reitos.autosave.frames import learning, loss
@@ -207,12 +231,22 @@ class Rebuilding:
                                      losses=(*gaps.losses, *kinds.list_outputs_of(workers.list_pids())))
             else:
                 obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
+        if gaps and not obstacle and self._would_discard_training():
+            obstacle = message("would-repeat-training")
         if obstacle is None:
             self._execution.gaps = gaps
+            self.has_saved_training = self._execution.is_in_training
             # After a savepoint that can be restored, only loops that can be re-entered count again.
             self._code.passes_any_call &= gaps is not None
             self._blocked_since = None
         return obstacle
+
+    def _would_discard_training(self) -> bool:
+        """Returns whether rebuilding this savepoint would repeat more work than continuing from the last."""
+        execution = self._execution
+        if not self.has_saved_training or execution.is_in_training:
+            return False
+        return execution.work.seconds < 2 * execution.saved_work
 
     def _find_gaps(self, needs: Needs, missing: Mapping[str, str], why: str) -> Gaps | None:
         """Returns the gaps that the rest of the cell can reach, or None if rebuilding cannot fill them."""

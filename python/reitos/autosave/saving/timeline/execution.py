@@ -403,6 +403,11 @@ class Execution:
             log(f"cannot count the loops' items: {error!r}")
 
     @property
+    def is_in_training(self) -> bool:
+        """What note_training() has last found."""
+        return self._loop_counts is not None
+
+    @property
     def loss(self) -> dict[str, Any] | None:
         """The `name` and `value` that note_boundary() has last read."""
         return self._loss
