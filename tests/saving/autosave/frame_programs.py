@@ -20,6 +20,15 @@ def block(name):
 KEYWORDS = ", ".join(f"option_{i}={i}" for i in range(16))
 # name -> (the least number of boundaries, source)
 PROGRAMS = {
+    "native object that calls its own method": (0, """
+class Jit(functools.partial):
+    def compile(self):
+        log.append(work())
+jit = Jit(print)
+jit.__setstate__((sorted, ([jit],), {"key": Jit.compile}, None))
+log.append(len(jit()))
+del jit
+"""),
     "loops in except blocks": (6, """
 def resume():
     raise FileNotFoundError("last.pt")

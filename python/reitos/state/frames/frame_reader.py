@@ -14,7 +14,7 @@ from typing import Any, TypedDict
 
 from reitos import _state
 from reitos.analysis.names import codes
-from reitos.state.common.reflection import lookup
+from reitos.state.common.reflection import is_a, lookup
 from reitos.state.frames import NotResumable, comprehensions, definitions, liveness
 from reitos.state.frames.code_map import CodeMap, slot_names
 from reitos.state.frames.definitions import Definition
@@ -195,6 +195,8 @@ class Stack:
         [called] = self._read_slot() or self._read_slot()
         if _code_of(called) == code:  # a definition may have an equal code object from a savepoint
             return True
+        if not is_a(called, type) and type(lookup(type(called), "__call__")) is types.WrapperDescriptorType:
+            return False  # native code has called a method of this object, as Numba's does to compile
         # While a bound method runs, the interpreter may put the receiver in its slot.
         return any(called is value for value in _first_argument(callee))
 
