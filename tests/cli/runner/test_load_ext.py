@@ -200,6 +200,26 @@ def test_the_file_of_torch_save_returns_to_the_savepoint(machine):
     assert kernel.run("print(seen)").strip() == "-012345678"
 
 
+def test_the_files_of_a_forked_worker_return_to_the_savepoint(machine):
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
+    kernel.run(LOAD)
+    kernel.run(SETUP + """
+def work(step):
+    if os.fork() == 0:
+        print(step, end="", file=open("log", "a"), flush=True)
+        print(step, end="", file=open("new", "w"), flush=True)
+        os.replace("new", "last")
+        os._exit(0)
+    os.wait()
+    return open("last").read()
+seen = work("-")""")
+    kernel.die_in(LOOP.replace("    total +=", "    seen += open('last').read(); work(step)\n    total +="))
+    kernel = machine.start()
+    kernel.run(LOAD)
+    assert "NOT returned" not in kernel.run("%reitos continue")
+    assert kernel.run("print(seen, open('log').read())").split() == ["--012345678", "-0123456789"]
+
+
 def test_a_continued_loop_continues_again(machine):
     kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
     kernel.run(LOAD)

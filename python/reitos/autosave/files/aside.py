@@ -14,9 +14,10 @@ import shutil
 from collections.abc import Callable, Iterator
 
 from reitos.autosave.files import databases, events, kept_copies
-from reitos.autosave.files.kept_copies import SUFFIX, is_inside
+from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import free_bytes
 from reitos.state.common import locked_files
+from reitos.state.process.moved_folder import is_below
 
 Method = Callable[[str, str], None]  # takes the file and its kept name
 
@@ -30,9 +31,9 @@ def keep(path: str, methods: list[Method], announce: Method, label: str = "", le
     failure = OSError(errno.EACCES, "no folder can keep it")
     for method in methods:
         for place, top in kept_copies.places(path):
-            if leaving and is_inside(place, leaving):
+            if leaving and is_below(os.path.dirname(place), leaving):
                 continue
-            if is_inside(path, place):  # the cell is deleting that folder too
+            if is_below(path, place):  # the cell is deleting that folder too
                 leaving = os.path.dirname(place)
                 continue
             kept = ""
@@ -117,6 +118,13 @@ def copy(path: str, kept: str, start: int = 0) -> None:
         shutil.copyfileobj(source, target)
         target.flush()
         os.fsync(target.fileno())
+
+
+def keep_copy(path: str, start: int = 0) -> str:
+    """Copies the file from byte `start` to a kept name, and returns that."""
+    kept = kept_copies.name_for(path)
+    copy(path, kept, start)
+    return kept
 
 
 def copy_database(path: str, kept: str) -> None:

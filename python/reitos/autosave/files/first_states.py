@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from reitos.autosave.files import events
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.journal import Observed
-from reitos.autosave.files.nodes import FILE, Node, node_at
+from reitos.autosave.files.nodes import FILE, Node, node_at, with_parents
 from reitos.autosave.files.records import Changes
 from reitos.state.common import locked_files
 from reitos.state.common.ignored_paths import is_followed
@@ -48,11 +48,9 @@ def is_downloading(frame: types.FrameType | None) -> bool:
 
 def origin_of(path: str, states: Mapping[str, State]) -> str | None:
     """Returns one of the ORIGINS if the path or a folder above it has one, whichever is nearest."""
-    while path:
-        state = states.get(path)
+    for state in map(states.get, with_parents(path)):
         if isinstance(state, str) and state != UNKNOWN:
             return state
-        path = path.rpartition("/")[0]
     return None
 
 
@@ -112,11 +110,9 @@ class FirstStates:
 
         A child sees the real files, so a repeated set-up must not be led to make those again.
         """
-        while folder and self._folders_of_children:
-            if folder in self._folders_of_children:
-                self._folders_of_children.remove(folder)
-                self._states[folder] = PREPARED
-            folder = folder.rpartition("/")[0]
+        for made in self._folders_of_children.intersection(with_parents(folder)):
+            self._folders_of_children.remove(made)
+            self._states[made] = PREPARED
 
     def has_created(self, path: str) -> bool:
         """Returns whether the run has created this resolved path, or a folder above it."""

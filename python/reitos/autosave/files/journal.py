@@ -22,13 +22,11 @@ import time
 from collections.abc import Iterable, Iterator, MutableMapping
 from typing import NamedTuple
 
-from reitos import _state
 from reitos.autosave.files import events, kept_copies
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.nodes import LINK, Node, node_at, node_of
 from reitos.programs import find_library
 from reitos.state.common import file_prefix, mark
-from reitos.state.common.event import Event
 
 VARIABLE, PRELOAD = "REITOS_WRITES", "LD_PRELOAD"
 LIBRARY = find_library("libreitos-audit.so")
@@ -46,9 +44,6 @@ KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, 
          b"x": (events.PROGRAM, 0)}
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = b"ldconfig", b"ld-", b"ld.so", b"wandb-core"
-
-# A write that passes the library by is known only afterwards, from the recorder of inputs.
-opened_natively: Event[[str]] = Event()
 
 _library = ctypes.pythonapi
 
@@ -128,28 +123,31 @@ def is_preloaded() -> bool:
     return hasattr(ctypes.pythonapi, "reitos_audit_exempt")
 
 
-def load_late() -> None:
-    """Observes the native code of a process that has started without the library. Raises OSError.
+def add_library(environment: MutableMapping[str, str]) -> None:
+    """Makes the programs that get this environment observed, even if this process is not preloaded.
 
-    Call it before add_library(os.environ), because the library leaves that variable as it loads.
+    The library is then loaded here too, for the functions below. Raises OSError.
     """
     global _library
-    _library = ctypes.PyDLL(LIBRARY)
-    _state.lead_changes_to(_library._handle)
-
-
-def add_library(environment: MutableMapping[str, str]) -> None:
-    """Makes the programs that get this environment observed, even if this process is not preloaded."""
+    if is_preloaded() or not os.path.isfile(LIBRARY):
+        return
+    _library = ctypes.PyDLL(LIBRARY)  # first, because it leaves the variable as it loads
     others = environment.get(PRELOAD, "")
-    can_preload = os.path.isfile(LIBRARY) and not re.search("[ :]", LIBRARY)
-    if not is_preloaded() and can_preload and LIBRARY not in others:
+    if LIBRARY not in others and not re.search("[ :]", LIBRARY):
         environment[PRELOAD] = f"{others}:{LIBRARY}".lstrip(":")
 
 
 def before_update(path: str) -> None:
-    """Lets the library keep a file that this interpreter is about to change in place, if it is loaded."""
-    if is_preloaded():
-        _library.reitos_audit_before_update(os.fsencode(path))
+    """Lets the library keep a file that this interpreter is about to change, and record that."""
+    getattr(_library, "reitos_audit_before_update", len)(os.fsencode(path))
+
+
+def note_workers_event(event: str, args: tuple[object, ...]) -> None:
+    """Takes an audit event of a forked worker, whose Python calls only a preloaded library sees by itself."""
+    with contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path
+        for change in () if is_preloaded() else events.changes_of(event, args):
+            for path in filter(None, (change.path, change.target)):
+                before_update(path)
 
 
 def exempt_interpreter(is_exempt: bool = True) -> None:

@@ -13,12 +13,14 @@ import errno
 import itertools
 import os
 import pathlib
+import shutil
 import stat
 from collections.abc import Iterable, Iterator
 
 from reitos.autosave.files.nodes import free_bytes
 from reitos.state.common import mark
 from reitos.state.common.ignored_paths import is_shared
+from reitos.state.process.moved_folder import is_below
 
 SUFFIX = ".after-savepoint"
 NAME_BYTES_MAX = 220  # leaves space for the suffix and a number
@@ -29,10 +31,6 @@ REMEMBERED_MAX = 100
 recent: collections.deque[str] = collections.deque(maxlen=REMEMBERED_MAX)
 
 
-def is_inside(path: str, folder: str) -> bool:
-    return path.startswith(os.path.join(folder, ""))
-
-
 def _can_keep(folder: str, device: int) -> bool:
     return SUFFIX not in folder and os.access(folder, os.W_OK) and os.stat(folder).st_dev == device
 
@@ -40,7 +38,7 @@ def _can_keep(folder: str, device: int) -> bool:
 def places(path: str) -> Iterator[tuple[str, str]]:
     """Yields each hidden folder that might keep the file, best first, with the folder whose tree it repeats."""
     working = os.path.abspath(mark.script_folder)  # a script may have changed into its output folder
-    of_working = os.path.join(working, SUFFIX), working if is_inside(path, working) else os.sep
+    of_working = os.path.join(working, SUFFIX), working if is_below(path, working) else os.sep
     parents = [str(folder) for folder in pathlib.Path(path).parents if folder.exists()]
     device = os.stat(parents[0]).st_dev
     if _can_keep(working, device):
@@ -91,6 +89,11 @@ def name_for(path: str) -> str:
         with contextlib.suppress(OSError):
             return name_in(place, top, path)
     return name_in(*last, path)
+
+
+def move_aside(source: str, path: str) -> str:
+    """Gives `source`, which has contents that were at `path`, a kept name, and returns it. Raises OSError."""
+    return str(shutil.move(source, name_for(path)))
 
 
 def summarize(names: Iterable[str], count_max: int) -> list[str]:

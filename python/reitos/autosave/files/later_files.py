@@ -30,8 +30,8 @@ from reitos.autosave.files import aside, databases
 from reitos.autosave.files.events import CONNECT, REMOVE, RENAME, WRITE, Change, Effect
 from reitos.autosave.files.gaps import Gaps
 from reitos.autosave.files.journal import Observed
-from reitos.autosave.files.kept_copies import FREE_SHARE, SUFFIX, name_for, unused_name
-from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
+from reitos.autosave.files.kept_copies import FREE_SHARE, SUFFIX, move_aside, unused_name
+from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, is_real_folder, node_at, survey
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
 from reitos.state.common import continue_options, file_prefix
@@ -39,7 +39,7 @@ from reitos.state.common.notices import Notices
 from reitos.wording.losses import Note
 from reitos.wording.messages import message
 
-PAUSED = ".paused"  # in the name of a file that was kept from clean-up code
+PAUSED = ".paused"  # in the name of a file that was kept from clean-up code, and so is not a later one
 
 
 class FileNotKept(BaseException):
@@ -129,9 +129,7 @@ class LaterFiles:
             self._add_expendable(*self._undone.pop(written))
         for files in self._expendable.values():
             for kept in files.release():
-                text = message("kept-file-removed", path=shown(kept))
-                if self._is_first(text, ""):
-                    self._notices.show(text, True)
+                self._show_once(message("kept-file-removed", path=shown(kept)), "")
 
     def _keep_affected(self, change: Change, effect: Effect) -> None:
         path = change.path
@@ -150,10 +148,10 @@ class LaterFiles:
             self._keep(path, node, [aside.rename, aside.copy], is_deleted=SUFFIX not in path)
         elif change.kind == CONNECT:
             self._before_update(path, node, [aside.copy_database, aside.copy])
-        elif overwrites and effect is Effect.TRUNCATES:
-            self._before_truncating(path, node)
-        elif overwrites and effect is Effect.MAY_TRUNCATE:
-            self._keep(path, node, [aside.copy])
+        elif overwrites and effect in (Effect.TRUNCATES, Effect.MAY_TRUNCATE):
+            may_move = effect is Effect.TRUNCATES and self._is_protected(path, node)
+            moves = may_move and aside.is_replaceable(path)
+            self._keep(path, node, [aside.rename, aside.copy] if moves else [aside.copy])
         elif overwrites:
             self._before_update(path, node, [aside.copy])
         elif not node.size or not self.gaps.is_later(path, node):
@@ -165,12 +163,6 @@ class LaterFiles:
         if not node.size:
             return False
         return self.is_paused or self.gaps.is_later(path, node)
-
-    def _before_truncating(self, path: str, node: Node) -> None:
-        if self._is_protected(path, node) and aside.is_replaceable(path):
-            self._keep(path, node, [aside.rename, aside.copy])
-        else:
-            self._keep(path, node, [aside.copy])
 
     def _before_update(self, path: str, node: Node, methods: list[aside.Method]) -> None:
         """Copies a later file that may change in place.
@@ -199,7 +191,7 @@ class LaterFiles:
 
     def _clear_folder(self, folder: str) -> None:
         """Moves kept files out of a folder that is being removed, if plain Python would find it empty."""
-        if not is_folder(node_at(folder)) or any(SUFFIX not in entry for entry in os.listdir(folder)):
+        if not is_real_folder(folder) or any(SUFFIX not in entry for entry in os.listdir(folder)):
             return
         for parent, _, entries in os.walk(folder, topdown=False):
             for path, node in survey(os.path.join(parent, entry) for entry in entries).items():
@@ -222,7 +214,8 @@ class LaterFiles:
         try:
             if needed_bytes > free_bytes(path):
                 raise OSError(errno.ENOSPC, "the run needs its disk space")
-            kept = aside.keep(path, methods, self._announce, self._label(path, node), leaving)
+            label = "" if self.gaps.is_later(path, node) else PAUSED
+            kept = aside.keep(path, methods, self._announce, label, leaving)
         except OSError as error:
             if node_at(path) == node:  # otherwise another rank has kept it
                 self._on_failure(path, error, is_repeated)
@@ -239,10 +232,6 @@ class LaterFiles:
             self._add_expendable(kept, node_at(kept))
         self._report_kept(path, kept)
 
-    def _label(self, path: str, node: Node) -> str:
-        """Returns the part of a kept name by which before_undo() knows that the file is not a later one."""
-        return "" if self.gaps.is_later(path, node) else PAUSED
-
     def _on_failure(self, path: str, error: OSError, is_repeated: bool) -> None:
         why = error.strerror or str(error)
         if not is_repeated and continue_options.KEEP_FILES not in continue_options.chosen():
@@ -250,30 +239,26 @@ class LaterFiles:
         self._report_lost(path, why)
 
     def _report_lost(self, path: str, why: str) -> None:
-        text = message("later-file-not-kept", path=shown(path), why=why)
-        if self._is_first(text, os.path.dirname(path)):
-            self._notices.show(text, True)
+        self._show_once(message("later-file-not-kept", path=shown(path), why=why), os.path.dirname(path))
 
-    def _is_first(self, text: Note, folder: str) -> bool:
-        is_first = (text.code, folder) not in self._reported
-        self._reported.add((text.code, folder))
-        return is_first
+    def _show_once(self, text: Note, place: str, is_warning: bool = True) -> None:
+        if (text.code, place) not in self._reported:
+            self._reported.add((text.code, place))
+            self._notices.show(text, is_warning)
 
     def _report_kept(self, path: str, kept: str) -> None:
         if self.is_paused:
             text = message("paused-file-kept", path=shown(path), kept=shown(kept))
         else:
             text = message("later-file-kept", path=shown(path), kept=shown(kept))
-        if self._is_first(text, kept.partition(SUFFIX)[0]):
-            self._notices.show(text, False)
+        self._show_once(text, kept.partition(SUFFIX)[0], is_warning=False)
 
     # ---- native code and child processes ----
 
     def note_unobserved(self, program: str) -> None:
         """Warns that nothing keeps the results of an earlier attempt from a program that has just started."""
-        text = message("program-may-destroy", program=program)
-        if self.gaps.find_first_result_ns() and self._is_first(text, program):
-            self._notices.show(text, True)
+        if self.gaps.find_first_result_ns():
+            self._show_once(message("program-may-destroy", program=program), program)
 
     def after_change(self, observed: Observed, is_of_crash: bool = False) -> Observed:
         """Gives a protected file that the library has kept its kept name. Returns the record for the undo logs.
@@ -311,7 +296,7 @@ class LaterFiles:
     def _adopt(self, staged: str, path: str, label: str) -> str:
         """Moves the file away from the library's name, which the caller removes. Returns its kept name."""
         try:
-            return str(shutil.move(staged, name_for(path + label)))
+            return move_aside(staged, path + label)
         except OSError:  # the disk may have no space for a folder
             self._notices.log_error(f"cannot move {staged}")
             return str(shutil.move(staged, unused_name(staged)))

@@ -2,6 +2,7 @@ module_files = files(
   '__init__.py',
   'activity.py',
   'aside.py',
+  'cell_logs.py',
   'cell_record.py',
   'databases.py',
   'events.py',

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 FILE, FOLDER, LINK, SPECIAL = "file", "folder", "link", "special"
@@ -80,6 +81,34 @@ def is_folder(node: Node | None) -> bool:
 def is_real_folder(path: str) -> bool:
     """Returns False for a link to a folder."""
     return os.path.isdir(path) and not os.path.islink(path)
+
+
+def delete(real: str) -> None:
+    """Removes a file, or a folder with its contents."""
+    if is_real_folder(real):
+        shutil.rmtree(real)
+    else:
+        os.unlink(real)
+
+
+def with_parents(path: str) -> list[str]:
+    """Returns the path and the folders above it, innermost first, without the root."""
+    found = []
+    while path:
+        found.append(path)
+        path = path.rpartition("/")[0]
+    return found
+
+
+def walk(top: str) -> Iterator[str]:
+    """Yields the paths below a folder, each folder before its entries."""
+    for folder, folders, files in os.walk(top):
+        for name in folders + files:
+            yield os.path.join(folder, name)
+
+
+def os_error(number: int, path: str) -> OSError:
+    return OSError(number, os.strerror(number), path)
 
 
 def free_bytes(path: str) -> int:

@@ -10,10 +10,12 @@ which paths it has written, through a file beside the journal.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import pathlib
 from collections.abc import Callable, Iterable, Iterator
 
+from reitos import _state
 from reitos.autosave.files import events, journal
 from reitos.autosave.files.journal import Journal, Keeping, Observed
 from reitos.state.process import environment
@@ -53,10 +55,12 @@ class Observer:
             self._on_gap()
 
     def _load_library(self) -> None:
-        journal.load_late()
+        """Observes the programs and the native libraries of a process that has started without the library."""
         journal.add_library(os.environ)
-        if journal.PRELOAD in os.environ:
-            environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
+        if journal.LIBRARY not in os.environ.get(journal.PRELOAD, ""):
+            raise OSError(f"{journal.LIBRARY} cannot be preloaded")
+        environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
+        _state.lead_changes_to(ctypes.PyDLL(journal.LIBRARY)._handle)
 
     def attach(self, folder: str, claims: str) -> None:
         """Uses the journal in this folder from now on. A child that is running keeps the earlier one.

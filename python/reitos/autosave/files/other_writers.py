@@ -9,7 +9,9 @@ from __future__ import annotations
 import collections
 import contextlib
 import ctypes
+import glob
 import os
+import stat
 import struct
 import time
 from collections.abc import Callable, Collection
@@ -36,13 +38,13 @@ def _is_descendant(pid: int) -> bool:
     return pid in ours
 
 
-def written_by(pid: int, paths: Collection[str]) -> set[str]:
+def written_by(pid: int | str) -> set[str]:
+    """Returns what a process has open for writing. It is empty if that has ended, or is another user's."""
     found = set()
-    for entry in os.scandir(f"/proc/{pid}/fd"):
+    for link in glob.glob(f"/proc/{pid}/fd/*"):
         with contextlib.suppress(OSError):  # it has been closed
-            path = os.readlink(entry.path)
-            if path in paths and entry.stat(follow_symlinks=False).st_mode & 0o200:
-                found.add(path)
+            if os.lstat(link).st_mode & stat.S_IWUSR:
+                found.add(os.readlink(link))
     return found
 
 
@@ -52,7 +54,7 @@ def held_by_others(paths: Collection[str]) -> set[str]:
     deadline = time.monotonic() + SEARCH_S
     for pid in sorted(map(int, filter(str.isdecimal, os.listdir("/proc") if paths else ())), reverse=True):
         with contextlib.suppress(OSError):  # it has ended, or is another user's
-            if (written := written_by(pid, paths)) and not _is_descendant(pid):
+            if (written := written_by(pid).intersection(paths)) and not _is_descendant(pid):
                 found |= written
         if time.monotonic() > deadline:
             break
@@ -71,9 +73,8 @@ class ChildrensFiles:
     def find_open(self) -> set[str]:
         for pid, paths in list(self._by_process.items()):
             del self._by_process[pid]
-            with contextlib.suppress(OSError):  # it has ended
-                if still_open := written_by(pid, paths):
-                    self._by_process[pid] = still_open
+            if still_open := written_by(pid) & paths:
+                self._by_process[pid] = still_open
         return set().union(*self._by_process.values())
 
 

@@ -6,10 +6,10 @@ name or none. They are opened where they are, and bound to their own path afterw
 
 from __future__ import annotations
 
-import io
 import os
 from collections.abc import Iterable
 
+from reitos.autosave.files import import_writers
 from reitos.autosave.files.nodes import FILE, node_at, survey
 from reitos.autosave.files.undo_steps import homes_of, kept_link
 from reitos.autosave.files.undo_log import UndoLog
@@ -47,14 +47,8 @@ def bind(reopened: Reopened, logs_folder: str) -> None:
         return
     is_other = is_back and not os.path.samestat(os.stat(path), os.fstat(file.fileno()))
     if is_other or is_in_log and (is_back or file.writable()):
-        _point_at(file, path)
+        position = file.tell()
+        import_writers.point_at(file.fileno(), path, set())
+        file.seek(position)
     if reopened.appends and os.fstat(file.fileno()).st_size != size:
         file.seek(0, os.SEEK_END)  # the saved position would overwrite rows
-
-
-def _point_at(file: io.FileIO, path: str) -> None:
-    position = file.tell()
-    with io.FileIO(path, file.mode, opener=lambda name, flags: os.open(
-            name, flags & ~(os.O_EXCL | os.O_TRUNC), 0o666)) as other:
-        os.dup2(other.fileno(), file.fileno(), inheritable=False)
-    file.seek(position)

@@ -18,15 +18,16 @@ import pathlib
 import re
 import shutil
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable
 
 from reitos.autosave.files import aside, events, import_writers, journal, kept_copies, other_writers
 from reitos.autosave.files.journal import PRELOAD, VARIABLE, Journal, Keeping, Observed
-from reitos.autosave.files.kept_copies import SUFFIX, is_inside
+from reitos.autosave.files.kept_copies import SUFFIX, move_aside
 from reitos.autosave.files.nodes import FILE, LINK, SPECIAL, Node, is_folder, node_at, survey
 from reitos.autosave.files.rewind import list_files
-from reitos.state.common import deviations, native_writes
+from reitos.state.common import deviations
 from reitos.state.common.ignored_paths import is_cached_data, is_incidental, is_output
+from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
 # A larger file that is opened for an update may be a data set that is only read. It gets a copy only if it has
@@ -44,14 +45,6 @@ def create(folder: str, ignored: str, since_ns: int) -> None:
     Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX, run_start_ns))
 
 
-@contextlib.contextmanager
-def _announcing(path: str) -> Iterator[None]:
-    """Makes the observer keep a file that a library may replace by a direct system call."""
-    with contextlib.suppress(OSError):  # it is new, or the library reports the bad path
-        os.rename(path, path)
-    yield
-
-
 class Recording:
     """Sends the changes of this process, and of those that it starts, to a journal from create().
 
@@ -61,7 +54,6 @@ class Recording:
     """
 
     def __init__(self, folder: str, includes_python: bool = False) -> None:
-        self._watcher = native_writes.watcher
         self._before = {name: os.environ.get(name) for name in (VARIABLE, PRELOAD)}
         name = f"repeated-{os.getpid()}-{time.time_ns()}.lock"  # with this ending, it is no output of a cell
         self._link = os.path.join(self._before[VARIABLE] or folder, name)
@@ -71,10 +63,8 @@ class Recording:
         journal.add_library(os.environ)
         if includes_python:
             journal.exempt_interpreter(False)
-            native_writes.watcher = _announcing
 
     def stop(self) -> None:
-        native_writes.watcher = self._watcher
         journal.exempt_interpreter()
         if journal.is_preloaded():  # only the program can have changed this
             del self._before[PRELOAD]
@@ -102,12 +92,9 @@ def _is_damaged(path: str, was: Node) -> bool:
 
 
 class Repair:
-    """`folder` has the journal, to which nobody writes any more.
+    """`folder` has the journal, to which nobody writes any more."""
 
-    `expected` has the first state of further files, which may have changed without a record.
-    """
-
-    def __init__(self, folder: str, expected: Mapping[str, Node | None] | None = None) -> None:
+    def __init__(self, folder: str) -> None:
         self._folder = folder
         self.before: dict[str, Node | None] = {}  # what each changed path had at first
         self.displaced: dict[str, str] = {}  # the path of each of the view's files, by its present name
@@ -119,10 +106,6 @@ class Repair:
         self._unobserved: list[str] = []  # programs
         for observed in journal.peek(folder)[0]:
             self._add(observed)
-        for path, node in (expected or {}).items():
-            if node is not None and path not in self.before:
-                self.before[path] = node
-                self._overwritten.add(node.inode)
         names = [*(observed.kept for observed in self._observed), *self.before]
         self._homes = {node.inode: path for path, node in survey(names).items() if node and node.inode}
         self._older = {was.inode for was in self.before.values() if was and was.inode}
@@ -172,7 +155,7 @@ class Repair:
         """
         lost = []
         for path, was in sorted(self.before.items()):  # a folder precedes its entries
-            if was is None or any(is_inside(path + os.sep, each) for each in spared):
+            if was is None or any(is_below(path, each) for each in spared):
                 continue
             if not _is_damaged(path, was) or self._is_marker(path, was):
                 continue
@@ -207,11 +190,9 @@ class Repair:
     def _is_held(self, path: str) -> bool:
         """Returns whether a writer relies on the present contents. A log of this process can move on."""
         pids = self._writers.get(path, set())
-        for pid in pids - {os.getpid()}:
-            with contextlib.suppress(OSError):  # it has ended
-                if other_writers.written_by(pid, [path]):
-                    return True
-        return os.getpid() in pids and any(map(events.is_readable, self._descriptors_of(path)))
+        if any(path in other_writers.written_by(pid) for pid in pids - {os.getpid()}):
+            return True
+        return any(map(events.is_readable, self._descriptors_of(path)))
 
     def _descriptors_of(self, path: str) -> list[int]:
         if os.getpid() not in self._writers.get(path, ()):
@@ -234,7 +215,7 @@ class Repair:
     def _keep_earlier(self, path: str, was: Node) -> None:
         source = self._find_copy(was) or self._find_home(was)
         if source and source not in self.before and not filecmp.cmp(source, path):
-            self._kept.append(shutil.move(source, kept_copies.name_for(path)))
+            self._kept.append(move_aside(source, path))
 
     def _put_back(self, path: str, was: Node, is_of_view: bool) -> bool:
         """Returns False, and changes nothing, if the first contents are gone."""
@@ -267,8 +248,7 @@ class Repair:
 
     def _keep_from(self, path: str, start: int) -> None:
         if os.path.getsize(path) > start:
-            self._kept.append(kept_copies.name_for(path))
-            aside.copy(path, self._kept[-1], start)
+            self._kept.append(aside.keep_copy(path, start))
 
     def _vacate(self, path: str, source: str, is_of_view: bool) -> None:
         """Takes away what is at the path. `source` has the contents that will take its place."""
@@ -282,7 +262,7 @@ class Repair:
         if is_needless:
             os.unlink(path)
             return
-        kept = shutil.move(path, kept_copies.name_for(path))
+        kept = move_aside(path, path)
         if now.inode:  # it may belong at another path, as when logs were rotated
             self._homes[now.inode] = kept
         if is_of_view and now.kind == FILE:

@@ -184,11 +184,6 @@ class Rewind:
         with open(os.path.join(self._log_folder, original.copy), "rb") as copy:
             return copy.read()
 
-    def _keep(self, path: str, start: int) -> None:
-        kept = kept_copies.name_for(path)
-        aside.copy(path, kept, start)
-        self._kept.append(kept)
-
     def _restore_content(self, path: str, original: Original, remedy: str) -> None:
         """In place, because the restored variables may have the file open, and it may have other names."""
         node, size = node_at(path), original.node.size
@@ -200,7 +195,7 @@ class Rewind:
         start = size if remedy == CUT else 0
         content = b"" if remedy == CUT else self._saved_content(original)
         if node.size > start:
-            self._keep(path, start)
+            self._kept.append(aside.keep_copy(path, start))
         self._announce(Change(WRITE, path, start))
         with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW), "wb") as file:
             file.seek(start)

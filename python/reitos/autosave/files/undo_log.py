@@ -15,6 +15,7 @@ run went back to it (`back-TIME`).
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import shutil
 import time
@@ -24,7 +25,17 @@ from reitos.autosave.files import databases, events, records
 from reitos.autosave.files.holdings import Holdings
 from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.kept_copies import SUFFIX
-from reitos.autosave.files.nodes import FILE, FOLDER, SPECIAL, Node, free_bytes, is_folder, node_at, survey
+from reitos.autosave.files.nodes import (
+    FILE,
+    SPECIAL,
+    Node,
+    free_bytes,
+    is_folder,
+    is_real_folder,
+    node_at,
+    survey,
+    walk,
+)
 from reitos.autosave.files.undo_steps import kept_link
 from reitos.autosave.files.records import (
     OTHER_WRITER,
@@ -366,11 +377,6 @@ class UndoLog:
             vars(name).update(fields)
             self._write(name)
 
-    def note_unkept(self, path: str) -> None:
-        """Native code has written the file, and nothing has announced that."""
-        if databases.main_file(path) not in self.changes.names and len(self.changes.names) < self._names_max:
-            self._write(Name(path, None, obstacle=UNSEEN_WRITER))
-
     def note_other_writer(self, path: str) -> None:
         if name := self.changes.names.get(path):
             self._update(name, obstacle=name.obstacle or OTHER_WRITER)
@@ -566,12 +572,10 @@ class UndoLog:
         """Call it after an undo. A large file with a second name could not be kept from being truncated."""
         for path in self.changes.names if self._linked_bytes else ():
             original = self.changes.original_of(path)
-            link = original and kept_link(original, self.folder)
-            if original and link and self.changes.living_original(node_at(path)) is original:
-                original.link = ""
-                self._write(original)
-                self._linked_bytes -= self._uncount(original.node.inode)
-                os.unlink(link)
+            if not original or not original.link or original.copy:
+                continue
+            if self.changes.living_original(node_at(path)) is original:
+                self._release(original)
 
     def before_keeping(self, path: str, kept: str) -> None:
         """Follows a file of the savepoint to the name under which later_files.py keeps it."""
@@ -581,22 +585,12 @@ class UndoLog:
 
     def before_rename(self, source: str, target: str | None) -> None:
         """A folder's entries are recorded one by one. target: None if it is not followed."""
-        for suffix in _tree(source, self._names_max + 1 - len(self.changes.names)):
-            self.before_naming(source + suffix)
+        entries = walk(source) if is_real_folder(source) else ()
+        for path in [source, *itertools.islice(entries, self._names_max)]:
+            self.before_naming(path)
             if target is None:
-                self._keep_file(source + suffix)
+                self._keep_file(path)
             else:
-                self.before_naming(target + suffix)
+                self.before_naming(target + path.removeprefix(source))
         if target is not None:
             self._keep_file(target)
-
-
-def _tree(top: str, limit: int) -> list[str]:
-    """The paths in `top`, with itself first, as suffixes of it."""
-    node: Node | None = node_at(top)
-    suffixes = [""]
-    for folder, folders, files in os.walk(top) if node is not None and node.kind == FOLDER else ():
-        suffixes += [os.path.join(folder, entry).removeprefix(top) for entry in folders + files]
-        if len(suffixes) > limit:
-            break
-    return suffixes

@@ -1,15 +1,13 @@
 """Follows the files that a running cell changes, and keeps an undo log for each of its savepoints.
 
 Logs are in DATA/undo/LINEAGE/CELL/EXECUTION-TIME. Every run of a cell writes to all the logs of that cell, so a
-savepoint survives a rerun that overwrites its files. The logs of a run's last savepoints are protected. Earlier
-ones, and all of a finished cell, are spare (spare_logs.py). The daemon removes what is left with the notebook's
-last savepoint.
+savepoint survives a rerun that overwrites its files. cell_logs.py decides which of them stay. The daemon
+removes what is left with the notebook's last savepoint.
 
 An audit event precedes each change by Python, and the logs record what it would destroy. The changes of native
 code and child processes arrive afterwards, through the journal (journal.py), which is read before each such
 event to keep the order. A heartbeat reads it too, and notes how the cell left the files that it has closed, so
-that a later change is known to be somebody else's. A log that cannot be written is removed, which never fails
-the cell: `%reitos continue` then says that there is none.
+that a later change is known to be somebody else's.
 
 The same events let later_files.py keep what a continued or paused cell would destroy, with or without a log.
 """
@@ -27,7 +25,7 @@ import sys
 import threading
 import time
 import types
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -38,6 +36,7 @@ from reitos.autosave.files import (
     events,
     file_clock,
     first_states,
+    import_writers,
     journal,
     library_rows,
     other_writers,
@@ -46,6 +45,7 @@ from reitos.autosave.files import (
     spare_logs,
     without_log,
 )
+from reitos.autosave.files.cell_logs import CellLogs
 from reitos.autosave.files.events import Change, Effect
 from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.gaps import Gap, Gaps
@@ -58,7 +58,7 @@ from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Cha
 from reitos.autosave.files.rewind import Rewind, shown
 from reitos.autosave.files.series import Series
 from reitos.autosave.files.stored import Written
-from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
+from reitos.autosave.files.undo_log import UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.undo_steps import StepFinder, UndoSteps
 from reitos.autosave.files.written_paths import PathReader, WrittenPaths
@@ -78,9 +78,6 @@ from reitos.state.process.moved_folder import after_arrival
 from reitos.wording.messages import message
 
 HEARTBEAT_S = 0.5
-LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
-INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
-LOGS_PER_CELL = 6
 EXPIRY_CHECK_S = 3600
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
 
@@ -127,13 +124,11 @@ class WrittenFiles:
         self._pid, self._lock = os.getpid(), threading.RLock()
         self._is_inside = False  # the thread that holds the lock writes files of its own
         self._folder = ""  # of the running cell's logs
-        self._logs: list[UndoLog] = []
-        self._inexact: list[UndoLog] = []  # those of them that belong to inexact savepoints
+        self._space = UndoSpace(glob.escape(self._root) + "/*/*")
+        self._logs = CellLogs(self._space, notices.log_error)
         self._paths = WrittenPaths()
         self.observer = Observer(self.data, notices.log_error, self._note_unobserved)
         self._parents_reader = self.follow() if self.observer.has_parent else None
-        if not journal.is_preloaded():
-            journal.opened_natively.subscribe(self._on_unobserved_write)
         self._series = Series()
         self._children = other_writers.ChildrensFiles()
         self._first = first_states.FirstStates()
@@ -146,7 +141,6 @@ class WrittenFiles:
         self._expiry_due = 0.0  # monotonic
         self._notices = notices
         self._later = LaterFiles(notices, self._before_keeping)
-        self._space = UndoSpace(glob.escape(self._root) + "/*/*")
         self._is_watching = False
         self._context = contextvars.Context()  # the cell's, by which ipykernel knows where a notice belongs
 
@@ -179,11 +173,12 @@ class WrittenFiles:
         """Returns the folder of a savepoint's undo log, if this host has it."""
         if not name:
             return None
-        with self._exclusive():
+        with self.unobserved():
             return min(glob.glob(f"{glob.escape(self._lineage_folder())}/*/{glob.escape(name)}"), default=None)
 
     @contextlib.contextmanager
-    def _exclusive(self) -> Iterator[None]:
+    def unobserved(self) -> Iterator[None]:
+        """Holds the lock. What this thread writes in the context is not the cell's output."""
         with self._lock:
             was_inside, self._is_inside = self._is_inside, True
             try:
@@ -191,69 +186,17 @@ class WrittenFiles:
             finally:
                 self._is_inside = was_inside
 
-    def _for_each_log(self, action: Callable[..., object], *args: object) -> None:
-        """The protected logs come first, and so get the disk space."""
-        for log in sorted(self._logs, key=lambda log: log.is_spare):
-            if log not in self._logs:
-                continue
-            held_bytes = log.held_bytes
-            try:
-                action(log, *args)
-            except OSError:
-                self._log_error(f"cannot write the undo log {log.folder}")
-                self._remove([log])
-            if log.is_spare and log.held_bytes > held_bytes:
-                self._remove_surplus()
-
-    def _remove_surplus(self) -> None:
-        self._remove(spare_logs.find_surplus(self._logs))
-
-    def _check_space(self, publishes: bool = False) -> None:
-        """Lets the logs give way. Do not call it during an undo, whose steps rely on their content."""
-        try:
-            self._space.check(self._logs, self._remove)
-            if publishes and self._logs:
-                self._space.record()
-        except OSError:
-            self._log_error("cannot limit the disk space of the undo logs")
-
-    def _make_spare(self, logs: list[UndoLog]) -> None:
-        self._for_each_log(lambda log: log.set_spare(log.is_spare or log in logs))
-        self._remove_surplus()
-
-    def _remove(self, logs: list[UndoLog]) -> None:
-        for log in logs:
-            self._logs.remove(log)
-            log.remove()
-
-    def _load(self, pattern: str, crashed_ns: int | None, unread: Sequence[Observed] = ()) -> list[UndoLog]:
-        logs: list[UndoLog] = []
-        folders = glob.glob(pattern)
-        for folder in sorted(folders, key=lambda name: os.path.exists(os.path.join(name, SPARE_MARK))):
-            leaders = [log for log in logs if os.path.dirname(log.folder) == os.path.dirname(folder)]
-            try:
-                logs.append(UndoLog.load(folder, crashed_ns, leaders, unread))
-            except OSError:
-                self._log_error(f"cannot read the undo log {folder}")
-        digest = functools.cache(databases.digest)
-        for log in logs:
-            try:
-                log.note_databases(digest)
-            except OSError:
-                self._log_error(f"cannot write the undo log {log.folder}")
-        return sorted(logs, key=lambda log: log.time_ns)
-
     def on_crash(self, crashed_ns: int | None) -> None:
         """Call it before the notebook's variables are loaded, which may open their databases."""
-        with self._exclusive():
+        with self.unobserved():
             self._attach(crashed_ns)
-            self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns)
+            self._logs.load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns)
 
     def _attach(self, crashed_ns: int | None) -> None:
         """Opens the history's journal. What the last process has left there belongs in the logs of its cell."""
         def recover(calls: list[Observed]) -> None:
             if unread := [self._later.after_change(call, True) for call in calls if self._is_undone(call)]:
-                self._load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
+                self._logs.load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
             for call in calls:
                 journal.drop_precious(call)
 
@@ -274,7 +217,7 @@ class WrittenFiles:
         if continued:
             for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
                 self._folder = os.path.dirname(log)
-        with self._exclusive():
+        with self.unobserved():
             self._attach(self.crashed_by_ns)
             self._refresh()  # between cells, so these changes are no cell's
             self._paths.begin(self._folder)
@@ -283,13 +226,12 @@ class WrittenFiles:
             self._removed = removed_paths.RemovedPaths()
             self._space.begin(self._folder)
             if os.path.exists(self._folder):
-                self._logs = self._load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
-                self._for_each_log(UndoLog.count_in, self._space.holdings)
+                self._logs[:] = self._logs.load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
+                self._logs.apply(UndoLog.count_in, self._space.holdings)
 
     def watch(self) -> None:
         """The cell's code is about to run."""
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             if self._logs:
                 self._begin_run()
                 for path in events.open_databases():
@@ -301,8 +243,8 @@ class WrittenFiles:
         native_writes.watcher = self._native_write
 
     def _begin_run(self) -> None:
-        self._for_each_log(UndoLog.begin_run, file_clock.barrier())
-        self._for_each_log(self._note_console_logs)
+        self._logs.apply(UndoLog.begin_run, file_clock.barrier())
+        self._logs.apply(self._note_console_logs)
         self._set_heartbeat()
 
     def _note_console_logs(self, log: UndoLog) -> None:
@@ -312,21 +254,16 @@ class WrittenFiles:
 
     def add_gap(self, gap: Gap) -> None:
         """Keeps each file of this period that the running cell overwrites or deletes. Call it after begin()."""
-        with self._exclusive():
+        with self.unobserved():
             self._later.gaps.add(gap)
             self._configure()
 
     def on_paused(self) -> None:
         """Keeps, until the cell ends, each file that its clean-up code deletes or overwrites."""
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             self._later.is_paused = True
             self._configure()
             self._recorded.clear()
-
-    def unobserved(self) -> contextlib.AbstractContextManager[None]:
-        """What this thread writes in the context is not the cell's output."""
-        return self._exclusive()
 
     def written_paths(self) -> list[str]:
         """Returns each path that the running or last cell has created, changed, renamed or removed."""
@@ -341,7 +278,8 @@ class WrittenFiles:
 
     @contextlib.contextmanager
     def _refreshed(self) -> Iterator[None]:
-        with self._exclusive():
+        """Like unobserved(), once the changes of native code and children have been read."""
+        with self.unobserved():
             self._refresh()
             yield
 
@@ -365,43 +303,41 @@ class WrittenFiles:
 
     def recent_paths(self) -> list[str]:
         """Returns the last files to which any cell has written."""
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             return self._paths.recent()
 
     def ignore(self, path: str) -> None:
         """Native code is about to write this file, and no continued cell reads it."""
-        with self._exclusive():
+        with self.unobserved():
             self.ignored.add(path)
-            self._for_each_log(UndoLog.note_place, path, IGNORED)
+            self._logs.apply(UndoLog.note_place, path, IGNORED)
 
     def end(self, finished: bool, unfinished: str = "") -> None:
         """unfinished: the key of another execution, whose logs stay protected."""
         _state.watch_writes(self._on_later_event if self._paths.readers else None)
         native_writes.watcher = None
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             self._tell_parent()
             self._is_watching = False
             self._later = LaterFiles(self._notices, self._before_keeping)
             self._configure()
             has_logs = bool(self._logs)
-            self._for_each_log(UndoLog.follow, self._logs)
+            self._logs.apply(UndoLog.follow, self._logs)
             if finished:
                 prefix = os.path.join(self._folder, unfinished + "-")
                 others = [log for log in self._logs if log.folder.startswith(prefix)]
-                self._make_spare([log for log in self._logs if log not in others])
+                self._logs.make_spare([log for log in self._logs if log not in others])
                 finished = not others
             if self._logs:  # a buffer that is written later would count as another writer's
                 in_use = {path for log in self._logs for path in log.in_use}
                 events.flush(in_use & events.open_for_writing())
                 self._find_other_writers()
-                self._for_each_log(UndoLog.end_run, file_clock.barrier())
-                self._for_each_log(UndoLog.note_databases, functools.cache(databases.digest))
-                self._check_space(publishes=True)
+                self._logs.apply(UndoLog.end_run, file_clock.barrier())
+                self._logs.apply(UndoLog.note_databases, functools.cache(databases.digest))
+                self._logs.check_space(publishes=True)
             if has_logs and finished or time.monotonic() >= self._expiry_due:
                 self._expire_logs(has_logs and finished)
-            self._logs = []
+            self._logs.clear()
             self._recorded.clear()
             self._closes.stop()
 
@@ -417,8 +353,11 @@ class WrittenFiles:
             self._log_error("cannot remove the undo logs of finished cells")
 
     def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
-        """Handles an audit event. The library observes a forked worker."""
-        if os.getpid() != self._pid or event in ("os.listdir", "os.scandir"):
+        """Handles an audit event."""
+        if event in ("os.listdir", "os.scandir"):
+            return
+        if os.getpid() != self._pid:
+            journal.note_workers_event(event, args)
             return
         with self._lock:
             if self._is_inside:
@@ -436,10 +375,8 @@ class WrittenFiles:
                         self._removed.before(change)
                     self._on_change(change, event, args, caller)
                 self._count_for_series(event, args, caller)
-                if event in STARTING and event != "os.fork" and self.observer.journal is None:
-                    self._note_unobserved()
                 if event in ("open", "os.rename") or event in STARTING:
-                    self._check_space()
+                    self._logs.check_space()
                     self._set_heartbeat()
             except (OSError, ValueError, TypeError):  # a bad path, which the call itself reports
                 self._log_error(f"cannot follow {event}")
@@ -478,7 +415,6 @@ class WrittenFiles:
         try:
             # With O_NOFOLLOW, the call counts as one that may fail before it truncates the file.
             self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW))
-            self._on_event("os.rename", (path, path, -1, -1))  # links the old file, which is not deleted
             yield
         finally:
             for each in paths:
@@ -503,9 +439,9 @@ class WrittenFiles:
         is_flag = change.kind == events.REMOVE or change.kind == events.WRITE and not os.path.lexists(path)
         is_private = events.is_private_to_library(event, args, caller)
         if library_rows.may_add_rows(change, event) and (is_private or is_cached_data(path)):
-            self._for_each_log(UndoLog.note_place, path, IGNORED, library_rows.MARK)
+            self._logs.apply(UndoLog.note_place, path, IGNORED, library_rows.MARK)
         if is_private or is_flag and events.precedes_exit(caller):
-            self._for_each_log(UndoLog.note_place, path, IGNORED)
+            self._logs.apply(UndoLog.note_place, path, IGNORED)
             return
         effect = events.effect_of(event, args, caller)
         if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
@@ -549,7 +485,7 @@ class WrittenFiles:
 
     def _before_keeping(self, path: str, kept: str) -> None:
         self._just_changed.update((path, kept))
-        self._for_each_log(UndoLog.before_keeping, path, kept)
+        self._logs.apply(UndoLog.before_keeping, path, kept)
 
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
@@ -565,13 +501,13 @@ class WrittenFiles:
         if not change.is_of_content:
             self._recorded.clear()  # a path may now name another file
         if kind == events.WRITE:
-            self._for_each_log(UndoLog.before_write, path, keeps)
+            self._logs.apply(UndoLog.before_write, path, keeps)
         elif kind == events.CONNECT:
-            self._for_each_log(self._before_connect, path)
+            self._logs.apply(self._before_connect, path)
         elif kind == events.RENAME:
-            self._for_each_log(UndoLog.before_rename, path, target if self._is_followed(target) else None)
+            self._logs.apply(UndoLog.before_rename, path, target if self._is_followed(target) else None)
         else:
-            self._for_each_log(UndoLog.before_remove if kind == events.REMOVE else UndoLog.before_naming, path)
+            self._logs.apply(UndoLog.before_remove if kind == events.REMOVE else UndoLog.before_naming, path)
         if kind == events.CONNECT or opens and keeps:
             self._closes.watch(path)
         if kind == events.CONNECT or opens:
@@ -631,7 +567,7 @@ class WrittenFiles:
                 self._note_observed(observed)
         if undone:
             self._recorded.clear()  # a path may now name another file
-            self._for_each_log(UndoLog.note_observed, undone)
+            self._logs.apply(UndoLog.note_observed, undone)
         for observed in calls:
             journal.drop_precious(observed)
 
@@ -654,20 +590,11 @@ class WrittenFiles:
     def _note_unobserved(self) -> None:
         """Records that some changes of native code or a child process are unknown."""
         self._paths.note_unknown()
-        self._for_each_log(UndoLog.note_place, "", UNOBSERVED)
-
-    def _on_unobserved_write(self, path: str) -> None:
-        """Takes a file that has been opened in a process that is not preloaded, as by its forked worker."""
-        with self._exclusive():
-            self._collect()
-            self._paths.add(path, is_content=True)
-            path = os.path.realpath(path)
-            if self._is_watching and self._is_users(path) and not is_tools_own(path):
-                self._for_each_log(UndoLog.note_unkept, path)
+        self._logs.apply(UndoLog.note_place, "", UNOBSERVED)
 
     def set_guard(self, guard: Callable[[Change, Callable[[str], bool]], None]) -> None:
         """Also makes the library keep every file that it would destroy, so that the guard can put it back."""
-        with self._exclusive():
+        with self.unobserved():
             self.guard = guard
             self._configure()
 
@@ -677,8 +604,7 @@ class WrittenFiles:
 
     def raise_stop(self) -> None:
         """Raises `stop`, if the journal so far gives a reason for one."""
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             stop, self.stop = self.stop, None
         if stop:
             raise stop from None
@@ -694,7 +620,7 @@ class WrittenFiles:
 
     def _note_other_writers(self, paths: set[str]) -> None:
         for path in paths:
-            self._for_each_log(UndoLog.note_other_writer, os.path.realpath(path))
+            self._logs.apply(UndoLog.note_other_writer, os.path.realpath(path))
 
     def _set_heartbeat(self) -> None:
         with self._lock:
@@ -709,7 +635,7 @@ class WrittenFiles:
             self._timer.call_later(HEARTBEAT_S, self._on_heartbeat)
             return
         try:
-            with self._exclusive():
+            with self.unobserved():
                 self._heartbeat_is_set = False
                 self._set_heartbeat()
                 self._context.copy().run(self._collect)
@@ -719,11 +645,11 @@ class WrittenFiles:
                 of_children = self._children.find_open()
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
-                    self._for_each_log(self._close_except, busy | of_children | other_writers.worker_logs)
-                self._remove_surplus()
+                    self._logs.apply(self._close_except, busy | of_children | other_writers.worker_logs)
+                self._logs.remove_surplus()
                 if self._is_watching:
-                    self._check_space(publishes=True)
-                self._for_each_log(UndoLog.extend_horizon)
+                    self._logs.check_space(publishes=True)
+                self._logs.apply(UndoLog.extend_horizon)
                 self._just_changed.clear()
                 self._recorded.clear()
         finally:
@@ -736,8 +662,7 @@ class WrittenFiles:
     # ---- savepoints ----
 
     def capture(self, execution: str) -> Written:
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             self._tell_parent()
             paths = {os.path.realpath(path) for path in self._paths.recent(of_this_cell=True)
                      if not is_tools_own(path) and os.path.isfile(path)}
@@ -758,8 +683,7 @@ class WrittenFiles:
         if _keeps_files():
             return
         folder = os.path.join(self._folder, written.log)
-        with self._exclusive():
-            self._collect()
+        with self._refreshed():
             self._configure(is_savepoint=True)
             try:
                 spare_logs.mark_unfinished(self._folder)
@@ -769,34 +693,25 @@ class WrittenFiles:
                 UndoLog(folder).remove()
                 return
             self._find_other_writers()
-            self._for_each_log(UndoLog.follow, self._logs)
+            self._logs.apply(UndoLog.follow, self._logs)
             self._logs.append(log)
             log.count_in(self._space.holdings)
             for path in log.in_use:
                 self._closes.watch(path)
             self._note_other_writers(other_writers.held_by_others(log.in_use))
             self._recorded.clear()
-            protected = [other for other in self._logs if not other.is_spare]
-            own = [other for other in protected if other.folder.startswith(folder.rpartition("-")[0])]
-            self._inexact = [other for other in self._inexact if other in own] + [log] * (not is_exact)
-            exact = [other for other in own if other not in self._inexact]
-            earlier = exact[:-LOGS_PER_EXECUTION - is_successor]
-            earlier += self._inexact[:-INEXACT_LOGS - is_successor]
-            others = [other for other in protected if other not in earlier]
-            earlier += others[:-LOGS_PER_CELL - is_successor]
             kept = os.path.join(self._folder, self.ranks.kept_log) if self.ranks else None
-            self._make_spare([other for other in earlier if other.folder != kept])
+            self._logs.retire_earlier(log, is_exact, is_successor, kept)
             self._set_heartbeat()
 
     def remove_log(self, name: str) -> None:
         """Removes the log of a withdrawn savepoint, which would displace that of the last durable one."""
         folder = os.path.join(self._folder, name)
-        with self._exclusive():
-            self._for_each_log(UndoLog.follow, self._logs)
-            self._remove([log for log in self._logs if log.folder == folder])
+        with self.unobserved():
+            self._logs.apply(UndoLog.follow, self._logs)
+            self._logs.discard([log for log in self._logs if log.folder == folder])
 
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
-        from reitos.autosave.files import import_writers
         log = UndoLog.create(folder, file_clock.barrier(), point)
         known = *self._paths.recent(), *import_writers.paths()
         opened = {os.path.realpath(path) for path in known if self._is_followed(path)}
@@ -808,12 +723,14 @@ class WrittenFiles:
         for path in library_rows.open_in_caches():
             log.note_place(path, IGNORED, library_rows.MARK)
         self._note_console_logs(log)
+        if self.observer.journal is None:
+            log.note_place("", UNOBSERVED)
         return log
 
     def end_runs(self) -> None:
         """Records that the earlier attempts are over, so that no later write is taken for theirs."""
-        with self._exclusive():
-            self._for_each_log(UndoLog.end_runs_by, file_clock.barrier())
+        with self.unobserved():
+            self._logs.apply(UndoLog.end_runs_by, file_clock.barrier())
 
     def make_scratch_folder(self, log: str) -> str:
         """Returns a folder that is removed with the named undo log, or else with the cell's. Raises OSError."""
@@ -829,7 +746,7 @@ class WrittenFiles:
         """While a savepoint is loaded: where one of its open files is now."""
         if _keeps_files():
             return content[0]
-        with self._exclusive():
+        with self.unobserved():
             return reopening.locate(content, reversed(self._logs))
 
     def rewind(self, written: Written, reopened: list[Reopened], goes_back: bool = False,
@@ -837,14 +754,13 @@ class WrittenFiles:
         """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable.
         goes_back: the cell may not produce its later files again, so none of them may be lost.
         has_waited: for a command that continues too, and so needs the files that its processes have written."""
-        from reitos.autosave.files import import_writers
         folder, writers = os.path.join(self._folder, written.log), [file for file in reopened if file.writes]
         signatures = {after_arrival(path): signature for path, signature in written.signatures.items()}
         written = replace(written, signatures=signatures)
-        with self._exclusive():
+        with self.unobserved():
             log = next((log for log in self._logs if log.folder == folder), None)
             if log and min(log.changes.runs) < (self.arrived_ns or 0):  # it describes the files of another disk
-                self._remove([log])
+                self._logs.discard([log])
                 log = None
             is_as_saved = log is None and self.arrived_ns is not None  # what ran on did so elsewhere
             if is_as_saved:
@@ -871,7 +787,7 @@ class WrittenFiles:
                 of_imports = import_writers.follow_undo(reopened)
             except OSError as error:
                 raise NotResumable(message("returning-files-failed", why=error)) from error
-            self._for_each_log(UndoLog.drop_links_of_returned)
+            self._logs.apply(UndoLog.drop_links_of_returned)
             self._closes.stop()  # it has counted the undo's own writes
             for path in written.signatures:
                 self._paths.add(path, is_content=True)
@@ -884,7 +800,7 @@ class WrittenFiles:
             if log is None:
                 self.start_log(written, {writer.content[0]: not writer.appends for writer in writers})
             if goes_back:
-                self._for_each_log(UndoLog.mark_going_back, folder, gap.end_ns)
+                self._logs.apply(UndoLog.mark_going_back, folder, gap.end_ns)
         self.rewound.emit()
         return notices
 

@@ -55,7 +55,7 @@ def _take(observed: Observed) -> Kept | None:
         report(message("change-refused", path=shown(path)))
     if was and os.path.exists(observed.kept) and is_followed(path) and node_at(path) != was:
         if not observed.keeps_nothing():
-            kept = Kept(path, shutil.move(observed.kept, kept_copies.name_for(path)), was.inode, was.mtime_ns)
+            kept = Kept(path, kept_copies.move_aside(observed.kept, path), was.inode, was.mtime_ns)
     drop_precious(observed)
     return kept
 
@@ -64,7 +64,7 @@ def _put_back(kept: Kept) -> None:
     """Keeps the inode, by which the run's undo log knows the file."""
     present = node_at(kept.path)
     if present and present.size and not filecmp.cmp(kept.name, kept.path, shallow=False):
-        aside.copy(kept.path, kept_copies.name_for(kept.path))  # what the command's lines have written
+        aside.keep_copy(kept.path)  # what the command's lines have written
     if present and present.inode == kept.inode:
         shutil.copy2(kept.name, kept.path)
         os.unlink(kept.name)

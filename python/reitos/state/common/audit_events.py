@@ -39,7 +39,6 @@ class Use(enum.Enum):
 class Meaning(NamedTuple):
     use: Use
     path_count: int  # how many leading arguments are paths
-    command_index: int | None = None  # which argument is the command line
 
 
 EVENTS = {
@@ -54,12 +53,12 @@ EVENTS = {
     "os.listdir": Meaning(Use.LIST, 1),
     "os.scandir": Meaning(Use.LIST, 1),
     "sqlite3.connect": Meaning(Use.CONNECT, 1),
-    "os.exec": Meaning(Use.START, 1, command_index=1),
+    "os.exec": Meaning(Use.START, 1),
     "os.fork": Meaning(Use.START, 0),
     "os.forkpty": Meaning(Use.START, 0),
-    "os.posix_spawn": Meaning(Use.START, 1, command_index=1),
-    "os.system": Meaning(Use.START, 1, command_index=0),  # the path is followed by the program's arguments
-    "subprocess.Popen": Meaning(Use.START, 1, command_index=1),
+    "os.posix_spawn": Meaning(Use.START, 1),
+    "os.system": Meaning(Use.START, 1),  # the path is followed by the program's arguments
+    "subprocess.Popen": Meaning(Use.START, 1),
 }
 CHANGING = {event for event, meaning in EVENTS.items() if meaning.use in (Use.WRITE, Use.CONNECT)}
 STARTING = {event for event, meaning in EVENTS.items() if meaning.use is Use.START}

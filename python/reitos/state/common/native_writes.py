@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -27,6 +28,15 @@ def _watching(path: object) -> contextlib.AbstractContextManager[None]:
     return watch(os.fsdecode(path))
 
 
+def _feign_rename(path: Any) -> None:
+    """Changes nothing, but makes whoever observes renames keep the old file by a link."""
+    with contextlib.suppress(OSError, ValueError, TypeError):  # the file is new, or the call reports the path
+        if "REITOS_AUDIT_LOG" in os.environ:  # `reitos repeat` would take a real call for a read of the file
+            sys.audit("os.rename", path, path, -1, -1)
+        else:
+            os.rename(path, path)
+
+
 def announce(patch: Patch, owner: Any, name: str, keyword: str) -> None:
     """Wraps a function whose second argument, which is named `keyword`, is the path of the file."""
     plain = getattr(owner, name)
@@ -34,8 +44,10 @@ def announce(patch: Patch, owner: Any, name: str, keyword: str) -> None:
     @functools.wraps(plain)
     def writing(*args: Any, **named: Any) -> Any:
         with contextlib.ExitStack() as stack:
+            path = args[1] if len(args) > 1 else named.get(keyword, "")
             with patch.recording():
-                stack.enter_context(_watching(args[1] if len(args) > 1 else named.get(keyword)))
+                stack.enter_context(_watching(path))
+            _feign_rename(path)
             return plain(*args, **named)
 
     patch.replace(owner, name, writing)

@@ -19,29 +19,12 @@ from reitos.autosave.continuing.first_start.first_view import FirstView
 from reitos.autosave.files.imports import calls
 from reitos.autosave.files.imports.calls import Calls
 from reitos.autosave.files.imports.descriptors import Descriptors
-from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import Function
 from reitos.patches import import_hooks
-from reitos.state.common.user_code import Owner, owner_of_file
 
-# The wrappers in these modules make calls for the program.
-FOR_PROGRAM = __name__, calls.__name__, file_calls.__name__, "reitos.patches.", "reitos.state.adapters."
 # The set-up must find these files empty, or it would fail to create its tables again.
 DATABASES = "sqlite3", "h5py._hl.files"
 READERS = posix.stat, posix.lstat, posix.access, posix.listdir, posix.scandir
-
-
-def _is_engine(frame: FrameType | None) -> bool:
-    """Returns whether the nearest caller outside the standard library is REITOS."""
-    while frame is not None:
-        module = str(frame.f_globals.get("__name__"))
-        if module.startswith("reitos."):
-            if not module.startswith(FOR_PROGRAM):
-                return True
-        elif owner_of_file(frame.f_code.co_filename) is not Owner.PYTHON:
-            return False
-        frame = frame.f_back
-    return False
 
 
 class FirstCalls(Calls):
@@ -86,18 +69,13 @@ class FirstCalls(Calls):
         return self._first_view.is_far.get(folder, False)
 
     def applies_to(self, caller: FrameType | None) -> bool:
-        if not self._is_on or self._thread.is_plain or _is_engine(caller):
+        if not self._is_on or self._thread.is_plain or calls.is_engine(caller):
             return False
         with self.plainly():
             if self._is_active():
                 return True
             self.stop()
         return False
-
-    def _make_folder(self, path: str, call: Function, *rest: object, **named: object) -> None:
-        if os.path.lexists(self._view.to_read(path)):
-            self._view.make_folder(path)  # which raises the error
-        call(self._view.to_create(path))
 
     def _connect(self, path: str, call: Function, *rest: Any, **named: Any) -> Any:
         real = self._view.to_change(path)

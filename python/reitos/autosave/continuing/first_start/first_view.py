@@ -22,9 +22,9 @@ from dataclasses import asdict, dataclass, replace
 
 from reitos.autosave.files import first_states, journal
 from reitos.autosave.files.first_states import CREATED
-from reitos.autosave.files.imports.view import View, with_parents
+from reitos.autosave.files.imports.view import View
 from reitos.autosave.files.kept_copies import SUFFIX
-from reitos.autosave.files.nodes import is_real_folder
+from reitos.autosave.files.nodes import is_real_folder, os_error, with_parents
 from reitos.autosave.files.views.overlay import Overlay
 from reitos.state.common.ignored_paths import is_followed
 
@@ -202,12 +202,12 @@ class FirstView(View):
         if is_missing and not flags & os.O_CREAT:
             return self.to_read(path)
         if not is_missing and flags & os.O_CREAT and flags & os.O_EXCL:
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
+            raise os_error(errno.EEXIST, path)
         return super().to_open(path, flags)
 
     def make_folder(self, path: str) -> None:
         if os.path.lexists(self.to_read(path)):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
+            raise os_error(errno.EEXIST, path)
         os.mkdir(self.to_create(path))
 
     def remove(self, path: str) -> None:

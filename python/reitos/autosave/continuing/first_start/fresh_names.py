@@ -10,13 +10,11 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 from collections.abc import Iterable, Mapping
 
 from reitos.autosave.continuing.first_start.first_view import FirstView, RunOutputs
 from reitos.autosave.files import kept_copies
-from reitos.autosave.files.imports.view import with_parents
-from reitos.autosave.files.nodes import is_real_folder
+from reitos.autosave.files.nodes import is_real_folder, with_parents
 
 NUMBER = re.compile(r"[0-9a-f]*\d[0-9a-f]*|\b(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)")
 EVENTS_MARK = ".tfevents."
@@ -136,5 +134,5 @@ def set_aside(paths: list[str]) -> None:
     paths = sorted({*paths, *files})
     for path in paths:
         if path not in folders and os.lstat(path).st_size:
-            shutil.move(path, kept_copies.name_for(path))
+            kept_copies.move_aside(path, path)
     remove(paths, {})

@@ -28,7 +28,7 @@ from reitos.autosave.files import events, file_clock, first_states, import_write
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.first_states import CREATED, ORIGINS, State
-from reitos.autosave.files.imports.view import with_parents
+from reitos.autosave.files.nodes import with_parents
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import list_files, shown
 from reitos.autosave.files.stored import Written

@@ -17,7 +17,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing.forking import set_up
@@ -235,7 +235,7 @@ class Fork:
         try:
             with contextlib.ExitStack() as files:
                 with cell.files.unobserved():
-                    self._point.commit(layout.guard.to_record(), [*folders, *layout.list_new_files()], log)
+                    self._point.commit(asdict(layout.guard), [*folders, *layout.list_new_files()], log)
                     files.enter_context(layout.creating())
                 running.written = self._describe_own(log, folders)
                 cell.files.guard = layout.guard.check

@@ -21,16 +21,15 @@ from collections.abc import Collection, Iterator
 from reitos.autosave.continuing.forking.moves import Moves
 from reitos.autosave.continuing.forking.saved_files import SavedFiles
 from reitos.autosave.continuing.setup.job import Outcome
+from reitos.autosave.files import rewind
 from reitos.autosave.files.checks.outputs import is_result
 from reitos.autosave.files.first_states import CREATED, DOWNLOADED, PREPARED, origin_of
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
-from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node
-from reitos.autosave.files.rewind import shown
+from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, walk
 from reitos.autosave.files.views.overlay import checksum_of
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.autosave.records.fork_point import ForkPoint
 from reitos.state.common.ignored_paths import is_incidental
-from reitos.state.common.restored import abridged
 from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
@@ -39,7 +38,7 @@ STAMP = re.compile(r"[0-9a-f][0-9a-f_:T.-]{4,}[0-9a-f]")  # a time, or a random 
 
 def list_files(paths: Collection[str]) -> str:
     """Returns the first of these paths, for a message."""
-    return str(abridged(sorted(map(shown, paths))))
+    return rewind.list_files(sorted(paths))
 
 
 def is_output(path: str) -> bool:
@@ -63,11 +62,6 @@ def _is_restamped(fresh: str, saved: str) -> bool:
     while not os.path.lexists(folder):  # the name of a new folder may be generated in any way
         folder, saved_folder = os.path.dirname(folder), os.path.dirname(saved_folder)
     return folder == saved_folder
-
-
-def _walk(top: str) -> Iterator[str]:
-    for folder, folders, files in os.walk(top):
-        yield from (os.path.join(folder, name) for name in folders + files)
 
 
 def _select_outermost(paths: Collection[str]) -> list[str]:
@@ -100,7 +94,7 @@ class Layout:
 
         self._folders = self._find_folders()  # of the original, which have another place in the fork
         self._own = list(map(moves.find, self._folders))
-        present = {path for folder in self._folders for path in (folder, *_walk(folder))}
+        present = {path for folder in self._folders for path in (folder, *walk(folder))}
         saved.read_log()  # after the walk, so that it has whatever a running original has created meanwhile
         outputs = self._list_outputs()
         for path in sorted(outputs.union(filter(self._is_unrecorded_output, present - outputs))):

@@ -23,7 +23,7 @@ from reitos.autosave.continuing.first_start.outputs import FirstStart
 from reitos.autosave.continuing.setup import effects, job, pair
 from reitos.autosave.continuing.setup.job import Job, Outcome, RealSide
 from reitos.autosave.files.checks import rewritten
-from reitos.autosave.files.imports.view import with_parents
+from reitos.autosave.files.nodes import with_parents
 
 
 class RealRun:

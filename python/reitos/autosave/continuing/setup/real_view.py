@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import os
 import subprocess
-import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -72,9 +71,8 @@ def guard_programs(files: FileCalls) -> None:
 
     @functools.wraps(plain)
     def start(*args: Any, **named: Any) -> None:
-        is_awaited = sys._getframe(1).f_globals.get("__name__") == "subprocess"  # by run() or call()
         with files.plainly():
-            programs.start(plain, is_awaited, args, named)
+            programs.start(plain, args, named)
 
     PROGRAMS.replace(subprocess.Popen, "__init__", start)
     PROGRAMS.replace(os, "system", files.plainly()(programs.wrap_system(os.system)))

@@ -40,7 +40,7 @@ from reitos.autosave.continuing.setup.job import Job, Outcome, Side
 from reitos.autosave.continuing.setup.loop_stop import find_route
 from reitos.autosave.continuing.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
 from reitos.autosave.continuing.setup.real_run import RealRun
-from reitos.autosave.files.imports.view import with_parents
+from reitos.autosave.files.nodes import with_parents
 from reitos.autosave.files.inputs.changed import ChangedInputs
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.written_files import WrittenFiles

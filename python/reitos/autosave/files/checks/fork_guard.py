@@ -12,8 +12,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
 
 from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_result
@@ -48,10 +47,6 @@ class ForkGuard:
     own: list[str]  # the fork's places, which may lie in those folders
     name: str = ""  # of the fork
     logs: str = ""  # the folder of the original's undo logs; empty in the run file of an earlier release
-
-    def to_record(self) -> dict[str, Any]:
-        """Returns the keyword arguments that make this guard again."""
-        return asdict(self)
 
     def is_originals(self, path: str) -> bool:
         """Returns whether the path is known to belong to the original."""

@@ -87,9 +87,7 @@ class OwnChanges:
     def _has_displaced(self, name: Name) -> bool:
         """Returns whether the run has overwritten, deleted or moved the file, and not only appended to it."""
         original = self._changes.original_of(name.path)
-        if original is None:
-            return False
-        return bool(original.copy or original.obstacle) or self._has_unlinked(name)
+        return bool(original and (original.copy or original.obstacle)) or self._has_unlinked(name)
 
     def _has_unlinked(self, name: Name) -> bool:
         original = self._changes.original_of(name.path)

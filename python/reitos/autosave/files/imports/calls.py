@@ -23,13 +23,15 @@ from reitos.autosave.files.imports.view import View
 from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import FileCalls, Function
 from reitos.patches.patching import Patch
+from reitos.state.common.user_code import Owner, owner_of_file
 from reitos.state.process import repeated_imports
 
-SESSION = "reitos.autosave.files.imports.session"  # its frames lie just outside those of the imported module
-ENGINE = "reitos.autosave.", "reitos.carry.", "reitos.state.daemon.", "reitos.state.saving."
+# The wrappers in these modules make calls for the program.
+FOR_PROGRAM = (__name__, file_calls.__name__, "reitos.autosave.continuing.first_start.first_calls",
+               "reitos.patches.", "reitos.state.adapters.")
 PROBES = "stat", "access"  # with which a module asks whether a file exists
 ONLY_READING = {*file_calls.READERS, "listdir", "scandir", "getcwd", "getcwdb"}
-# A guest kernel and reitos.load() lack the observer, which would keep the files that these replace.
+# reitos.load() does not observe native code, and nothing observes the rename of safetensors.
 CHECKPOINTS = ("torch", "save", 1, "f"), ("safetensors.torch", "save_file", 1, "filename")
 
 SWITCHES = Patch("open, shutil.rmtree, the file functions of os, os.system, subprocess.Popen, sqlite3.connect",
@@ -57,14 +59,15 @@ def apply_everywhere(calls: Calls | None) -> None:
     vars(_active).pop("calls", None)
 
 
-def _is_engine(frame: FrameType | None) -> bool:
-    """Returns whether REITOS makes a call for itself, as when an audit event extends an undo log."""
+def is_engine(frame: FrameType | None) -> bool:
+    """Returns whether the nearest caller outside the standard library is REITOS."""
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))
-        if module == SESSION:
+        if module.startswith("reitos."):
+            if not module.startswith(FOR_PROGRAM):
+                return True
+        elif owner_of_file(frame.f_code.co_filename) is not Owner.PYTHON:
             return False
-        if module.startswith(ENGINE) and module not in (__name__, file_calls.__name__):
-            return True
         frame = frame.f_back
     return False
 
@@ -155,7 +158,7 @@ class Calls(FileCalls):
 
     def applies_to(self, caller: FrameType | None) -> bool:
         """Returns whether a call from this frame is the program's, and so goes through the view."""
-        return self.pid == os.getpid() and not _is_engine(caller)
+        return self.pid == os.getpid() and not is_engine(caller)
 
     def _add(self, wrapper: Any) -> None:
         self._wrapper_of[id(wrapper.__wrapped__)] = wrapper
@@ -183,9 +186,8 @@ class Calls(FileCalls):
             if _active.calls is not self or self._thread.is_plain or not self.applies_to(sys._getframe(1)):
                 plain(*args, **named)
                 return
-            is_awaited = sys._getframe(1).f_globals.get("__name__") == "subprocess"  # by run() or call()
             with self.plainly():
-                self._programs.start(plain, is_awaited, args, named)
+                self._programs.start(plain, args, named)
         return start
 
     def _make_folder(self, path: str, call: Function, *rest: object, **named: object) -> None:

@@ -13,13 +13,12 @@ import glob
 import mmap
 import os
 import pathlib
-import stat
 import sys
 import weakref
 from collections.abc import Iterator
 from typing import Any
 
-from reitos.autosave.files import events, import_writers
+from reitos.autosave.files import events, import_writers, other_writers
 from reitos.autosave.files.imports.view import View
 from reitos.state.objects import sqlite_settings
 
@@ -111,11 +110,9 @@ class Descriptors:
 
     def held_by(self, pid: str) -> Iterator[str]:
         """Yields the files whose copies a process has open for writing."""
-        for link in glob.glob(f"/proc/{pid}/fd/*"):
-            with contextlib.suppress(OSError):  # it was closed
-                real = os.readlink(link)
-                if self._view.shown(real) != real and os.lstat(link).st_mode & stat.S_IWUSR:
-                    yield self._view.shown(real)
+        for real in other_writers.written_by(pid):
+            if self._view.shown(real) != real:
+                yield self._view.shown(real)
 
     def connect(self, restored: set[int]) -> dict[str, str]:
         """Leads all that is open to the real files. Returns why that has failed, by path.

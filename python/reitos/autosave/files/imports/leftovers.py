@@ -26,7 +26,8 @@ from typing import Any
 
 from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_result
-from reitos.autosave.files.imports.view import View, delete
+from reitos.autosave.files.imports.view import View
+from reitos.autosave.files.nodes import delete
 from reitos.state.common import held_files, reach, user_code
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.process import modules, repeated_imports

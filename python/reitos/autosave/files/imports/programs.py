@@ -15,6 +15,7 @@ import inspect
 import os
 import re
 import shlex
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -55,9 +56,9 @@ class Programs:
             return 0 if self._prepare(os.fsdecode(command), None) else plain(command)
         return system
 
-    def start(self, plain: Callable[..., None], is_awaited: bool, args: tuple[Any, ...],
-              named: dict[str, Any]) -> None:
-        """Calls Popen.__init__(), which is `plain`."""
+    def start(self, plain: Callable[..., None], args: tuple[Any, ...], named: dict[str, Any]) -> None:
+        """Calls Popen.__init__(), which is `plain`, for the wrapper that has taken its place."""
+        is_awaited = sys._getframe(2).f_globals.get("__name__") == "subprocess"  # by run() or call()
         call = inspect.signature(plain).bind(*args, **named)
         given = call.arguments
         command = given.get("args", "")  # it is missing if the program has wrapped Popen

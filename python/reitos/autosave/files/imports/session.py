@@ -106,13 +106,6 @@ class Session:
             if bootstrap._load_unlocked is load:  # else another thread is in here too
                 vars(bootstrap)["_load_unlocked"] = plain
 
-    def _execute(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
-        self._new.append(module)
-        try:
-            execute(module)
-        finally:
-            self._calls.adopt(module)
-
     @contextlib.contextmanager
     def _repairing(self) -> Iterator[None]:
         """Puts back what the block really changes, before the restore opens those files."""
@@ -131,8 +124,7 @@ class Session:
 
     def _repair(self, folder: str) -> None:
         view = self._view
-        repair = repairs.Repair(folder, view.large)
-        view.large = {}
+        repair = repairs.Repair(folder)
         try:
             for notice in repair.run((), of_view=view.created):
                 patching.notify(notice)
@@ -146,12 +138,16 @@ class Session:
     def run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         """Executes one of the user's modules in the view."""
         if self._is_on:
-            self._execute(execute, module)
+            self._new.append(module)
+            try:
+                execute(module)
+            finally:
+                self._calls.adopt(module)
             return
         try:
             with self._repairing(), repeated_imports.in_first_folder(module.__name__):
                 with self._variables.watching(), self._sparing_libraries(), self._turned(True):
-                    self._execute(execute, module)
+                    self.run(execute, module)
         finally:
             self._leftovers.note_imported(self._new)
             self._new = []

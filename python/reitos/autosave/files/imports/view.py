@@ -26,40 +26,21 @@ import shutil
 import stat
 
 from reitos.autosave.files import file_clock, journal
-from reitos.autosave.files.nodes import Node, is_real_folder, survey
+from reitos.autosave.files.nodes import delete, is_real_folder, with_parents
 from reitos.autosave.files.views import overlay
 from reitos.state.common.ignored_paths import is_output
-
-
-def delete(real: str) -> None:
-    """Removes a file, or a folder with its contents."""
-    if is_real_folder(real):
-        shutil.rmtree(real)
-    else:
-        os.unlink(real)
-
-
-def with_parents(path: str) -> list[str]:
-    """Returns the path and the folders above it, innermost first, without the root."""
-    found = []
-    while path:
-        found.append(path)
-        path = path.rpartition("/")[0]
-    return found
 
 
 class View(overlay.Overlay):
     """`folder` is an empty scratch folder."""
 
     def __init__(self, folder: str) -> None:
-        self.upper = os.path.join(folder, "upper")
-        super().__init__(folder, self.upper)
+        super().__init__(folder, os.path.join(folder, "upper"))
         self.is_unchanged = True  # the real files show all that the import has done
         self.created: set[str] = set()  # real files and folders
         self.moved: set[str] = set()  # the new names of older files and folders
         self.missed: set[str] = set()  # paths that the import has looked for in vain
         self.moves: dict[str, str] = {}  # the path that takes the place of a real file, once the code has run
-        self.large: dict[str, Node | None] = {}  # the older files that may really change, as they were
         self._bytes_to_move = overlay.COPY_BYTES_MAX  # of older files, which are copied for that
         self._since_ns = file_clock.now()
         self._removed_ns: dict[str, int] = {}  # by path: the real file's ctime when it was hidden
@@ -122,15 +103,13 @@ class View(overlay.Overlay):
 
     def to_change(self, path: str) -> str:
         """Returns the path of a file that keeps its contents, and may be changed."""
-        real = self.to_read(path)
-        if not os.path.lexists(real):  # the call fails, unless it creates the file
+        if not os.path.lexists(self.to_read(path)):  # the call fails, unless it creates the file
             return self.to_create(path)
         if self._is_real(path):
             return path
-        if real == path and os.path.isfile(path) and os.path.getsize(path) > overlay.COPY_BYTES_MAX:
+        if self._is_too_large(path):
             # Here a write really changes an older file. The import needs its contents, as of a database, and
             # Overlay's refusal to copy it would fail an import that works in plain Python.
-            self.large = survey([path]) | self.large
             journal.before_update(path)
             return path
         return super().to_change(path)

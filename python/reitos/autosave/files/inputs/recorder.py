@@ -38,7 +38,6 @@ from reitos.autosave.files.inputs.file_states import SETTINGS_NAME, SMALL_BYTES,
 from reitos.autosave.files.inputs.record import Record, Variable
 from reitos.autosave.files.inputs.sites import LOOP, SET_UP, RunningCall, Site, Sites
 from reitos.autosave.files.inputs.unaudited import UNRECORDED, UnauditedUses
-from reitos.autosave.files.journal import opened_natively
 from reitos.patches.patching import Patch
 from reitos.resources import job_values
 from reitos.state.common import audit_events, ignored_paths, native_writes
@@ -345,7 +344,6 @@ class Recorder:
             self.overflowed.add(site)
         elif use in (Use.WRITE, Use.APPEND):
             (self._note_write if use is Use.WRITE else self._drop_output)(path)
-            opened_natively.emit(path)
         elif use is not Use.START and site is not LOOP:
             site.may_feed_loop = True  # a worker or a library may keep what it has read
             self._on_read(use, path, site, state)

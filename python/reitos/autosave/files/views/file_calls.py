@@ -21,6 +21,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from reitos.autosave.files.nodes import os_error
 from reitos.autosave.files.views.overlay import Overlay
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
@@ -203,7 +204,7 @@ class FileCalls:
                 if source and target and moves:
                     self.overlay.move(source, target)
                 elif source and moves:
-                    raise OSError(errno.EXDEV, os.strerror(errno.EXDEV), src)  # shutil.move() then copies
+                    raise os_error(errno.EXDEV, src)  # shutil.move() then copies
                 else:
                     plain(self.overlay.to_change(source) if source else src,
                           self.overlay.to_create(target) if target else dst, **named)
@@ -298,4 +299,4 @@ class FileCalls:
             return
         with self.plainly():
             if self._locate(args[0]):
-                raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), args[0])
+                raise os_error(errno.EACCES, args[0])

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Callable
 
 from reitos.autosave.files.inputs.changed import ChangedInputs
-from reitos.autosave.files.nodes import is_real_folder
+from reitos.autosave.files.nodes import delete, is_real_folder, os_error, walk, with_parents
 
 COPY_BYTES_MAX = 256 << 20
 BLOCK_BYTES = 1 << 20
@@ -25,10 +25,6 @@ LINKS_MAX = 40  # in a chain, as in Linux
 UNTRANSLATED = "/dev/null/", "/dev/std", "/dev/fd/", "/dev/shm/torch_", "/dev/shm/pym-", "/proc/", "/sys/"
 
 _real_folder = functools.lru_cache(4096)(os.path.realpath)
-
-
-def _error(number: int, path: str) -> OSError:
-    return OSError(number, os.strerror(number), path)
 
 
 def checksum_of(path: str) -> int:
@@ -44,7 +40,7 @@ class Overlay:
 
     def __init__(self, private: str, upper: str) -> None:
         self._untranslated: tuple[str, ...] = (private + "/", *UNTRANSLATED)
-        self._upper = upper
+        self.upper = upper
         self._hidden: set[str] = set()
         self.veiled: set[str] = set()  # folders that are hidden until a program is skipped
         self._orders: dict[str, list[str]] = {}  # of the saved listings
@@ -56,8 +52,8 @@ class Overlay:
 
     def shown(self, path: str) -> str:
         """Returns the name under which the program knows a real path."""
-        if path.startswith(self._upper + "/"):
-            return path.removeprefix(self._upper)
+        if path.startswith(self.upper + "/"):
+            return path.removeprefix(self.upper)
         return path
 
     def locate(self, path: str, follows_link: bool) -> str | None:
@@ -81,15 +77,11 @@ class Overlay:
         return path
 
     def _is_hidden(self, path: str) -> bool:
-        while path:
-            if path in self._hidden or path in self.veiled:
-                return True
-            path = path.rpartition("/")[0]
-        return False
+        return any(each in self._hidden or each in self.veiled for each in with_parents(path))
 
     def to_read(self, path: str) -> str:
         """Returns the real path that has the present contents."""
-        upper = self._upper + path
+        upper = self.upper + path
         if self._is_hidden(path):
             return upper
         if os.path.lexists(upper) and not os.path.isdir(path):
@@ -105,18 +97,18 @@ class Overlay:
         """Returns the real path at which to write the file from its start."""
         folder = os.path.dirname(path)
         if not os.path.isdir(self.to_read(folder)):
-            raise _error(errno.ENOENT, path)
-        os.makedirs(self._upper + folder, exist_ok=True)
+            raise os_error(errno.ENOENT, path)
+        os.makedirs(self.upper + folder, exist_ok=True)
         if os.path.isdir(self.to_read(path)):
-            os.makedirs(self._upper + path, exist_ok=True)
-        return self._upper + path
+            os.makedirs(self.upper + path, exist_ok=True)
+        return self.upper + path
 
     def to_change(self, path: str) -> str:
         """Returns the real path of a copy that may be changed."""
         upper = self.to_create(path)
         if self.to_read(path) == path and os.path.isfile(path):
             if os.lstat(path).st_size > COPY_BYTES_MAX:
-                raise _error(errno.EFBIG, path)
+                raise os_error(errno.EFBIG, path)
             shutil.copy2(path, upper, follow_symlinks=False)
         return upper
 
@@ -133,13 +125,13 @@ class Overlay:
 
     def is_listed_plainly(self, path: str) -> bool:
         """Returns whether the real folder has the entries of the view."""
-        return not self._is_hidden(path) and not os.path.lexists(self._upper + path)
+        return not self._is_hidden(path) and not os.path.lexists(self.upper + path)
 
     def names_in(self, path: str) -> list[str]:
         """Returns the entries of a folder."""
         names = os.listdir(self.to_read(path))
         with contextlib.suppress(FileNotFoundError):
-            names += sorted(os.listdir(self._upper + path))
+            names += sorted(os.listdir(self.upper + path))
         return [name for name in dict.fromkeys([*self._orders.get(path, ()), *names])
                 if os.path.lexists(self.to_read(os.path.join(path, name)))]
 
@@ -147,19 +139,17 @@ class Overlay:
         """Creates a folder. That succeeds once for an existing one, which the saved run may have made."""
         real = self.to_read(path)
         if os.path.lexists(real) and (path in self.made or not os.path.isdir(real)):
-            raise _error(errno.EEXIST, path)
+            raise os_error(errno.EEXIST, path)
         os.makedirs(self.to_create(path), exist_ok=True)
         self.made.add(path)
 
     def remove(self, path: str) -> None:
         """Removes a file, or a folder with its contents."""
         if not os.path.lexists(self.to_read(path)):
-            raise _error(errno.ENOENT, path)
+            raise os_error(errno.ENOENT, path)
         upper = self.to_create(path)
-        if is_real_folder(upper):
-            shutil.rmtree(upper)
-        elif os.path.lexists(upper):
-            os.unlink(upper)
+        if os.path.lexists(upper):
+            delete(upper)
         self._hidden.add(path)
 
     def is_folder(self, path: str) -> bool:
@@ -169,19 +159,19 @@ class Overlay:
     def remove_file(self, path: str) -> None:
         """Removes a file or a link, and refuses a folder, as os.remove() does."""
         if self.is_folder(path):
-            raise _error(errno.EISDIR, path)
+            raise os_error(errno.EISDIR, path)
         self.remove(path)
 
     def remove_tree(self, path: str) -> None:
         """Removes a folder with its contents, and refuses a file or a link, as shutil.rmtree() does."""
         if os.path.lexists(self.to_read(path)) and not self.is_folder(path):
-            raise _error(errno.ENOTDIR, path)
+            raise os_error(errno.ENOTDIR, path)
         self.remove(path)
 
     def remove_empty_folder(self, path: str) -> None:
         """Removes a folder without entries, as os.rmdir() does."""
         if self.is_folder(path) and self.names_in(path):
-            raise _error(errno.ENOTEMPTY, path)
+            raise os_error(errno.ENOTEMPTY, path)
         self.remove_tree(path)
 
     def move(self, source: str, target: str) -> None:
@@ -198,18 +188,17 @@ class Overlay:
 
     def checksums(self, is_wanted: Callable[[str], bool]) -> dict[str, int]:
         """Returns a checksum for each wanted file that has its own contents in the view."""
-        paths = [os.path.join(folder, name) for folder, _, names in os.walk(self._upper) for name in names]
-        return {self.shown(path): checksum_of(path) for path in paths
+        return {self.shown(path): checksum_of(path) for path in walk(self.upper)
                 if os.path.isfile(path) and not os.path.islink(path) and is_wanted(self.shown(path))}
 
     def read_contents(self, paths: set[str], bytes_max: int) -> dict[str, bytes]:
         """Returns the view's own contents of these files, the smallest first and as far as they fit."""
         contents = {}
-        for size, path in sorted((os.path.getsize(self._upper + path), path) for path in paths):
+        for size, path in sorted((os.path.getsize(self.upper + path), path) for path in paths):
             bytes_max -= size
             if bytes_max < 0:
                 break
-            with open(self._upper + path, "rb") as file:
+            with open(self.upper + path, "rb") as file:
                 contents[path] = file.read()
         return contents
 
@@ -230,12 +219,12 @@ class Overlay:
 
     def write(self, path: str, contents: bytes) -> None:
         """Gives a file these contents in the view, and makes its folders there."""
-        os.makedirs(self._upper + os.path.dirname(path), exist_ok=True)
-        with open(self._upper + path, "wb") as file:
+        os.makedirs(self.upper + os.path.dirname(path), exist_ok=True)
+        with open(self.upper + path, "wb") as file:
             file.write(contents)
 
     def _show_listing(self, folder: str, listed: list[str]) -> None:
-        os.makedirs(self._upper + folder, exist_ok=True)
+        os.makedirs(self.upper + folder, exist_ok=True)
         self._orders[folder] = [name.rstrip("/") for name in listed]
         present = set(self.names_in(folder))
         self._hidden.update(os.path.join(folder, name) for name in present.difference(self._orders[folder]))
@@ -244,7 +233,7 @@ class Overlay:
             if name.rstrip("/") in present:
                 continue
             if name.endswith("/"):
-                os.mkdir(self._upper + path)
+                os.mkdir(self.upper + path)
             else:
                 self.write(path, b"")
                 self.unknown.add(path)

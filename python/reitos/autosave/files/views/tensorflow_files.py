@@ -9,6 +9,7 @@ import shutil
 import tempfile
 from typing import Any
 
+from reitos.autosave.files.nodes import delete
 from reitos.autosave.files.views.file_calls import FileCalls
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
@@ -21,21 +22,13 @@ def _make_folders(path: str | bytes) -> None:
     os.makedirs(path or os.curdir, exist_ok=True)
 
 
-def _delete_recursively(path: str | bytes) -> None:
-    """Removes a folder with its contents. Unlike shutil.rmtree(), TensorFlow also accepts a file."""
-    if os.path.isdir(path) and not os.path.islink(path):
-        shutil.rmtree(path)
-    else:
-        os.remove(path)
-
-
 def _redirect_gfile(files: FileCalls, module: Any) -> None:
     native = module._pywrap_file_io
     replacements = {
         "CreateDir": _make_folders,
         "RecursivelyCreateDir": _make_folders,
         "DeleteFile": os.remove,
-        "DeleteRecursively": _delete_recursively,
+        "DeleteRecursively": delete,
         "GetChildren": os.listdir,
         "CopyFile": lambda source, target, overwrite: shutil.copyfile(source, target),
         "RenameFile": lambda source, target, overwrite: os.replace(source, target),

@@ -7,14 +7,13 @@ their kept names. After a kill, the next command does that.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shutil
 from collections.abc import Collection, Sequence
 
 from reitos.audit.host import Host
 from reitos.autosave.files import file_clock, kept_copies
-from reitos.autosave.files.journal import Journal, Keeping
+from reitos.autosave.files.journal import Journal, Keeping, exempt_interpreter
 from reitos.state.common.ignored_paths import is_followed
 from reitos.wording.messages import message
 
@@ -26,7 +25,7 @@ class OverwrittenFiles:
         self._journal = Journal(f"{cache_folder}/local/writes", cache_folder)
         self._host = host
         self._began_ns = file_clock.barrier()
-        ctypes.pythonapi.reitos_audit_exempt(None)  # no audit hook keeps files for Python's own calls here
+        exempt_interpreter(False)  # no audit hook keeps files for Python's own calls here
 
     def begin(self) -> None:
         """Starts to keep the files that exist now."""
@@ -50,7 +49,7 @@ class OverwrittenFiles:
                 token = self._host.file_token(call.kept)
                 if token in own_tokens or token == self._host.file_token(path):
                     continue
-                kept = shutil.move(call.kept, kept_copies.name_for(path))
+                kept = kept_copies.move_aside(call.kept, path)
                 names[self._host.portable(path)] = self._host.portable(kept)
         self._journal.configure(Keeping())  # reuse restores files between cells
         return [message("later-file-kept", path=path, kept=kept) for path, kept in names.items()][:1]
