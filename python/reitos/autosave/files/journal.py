@@ -45,6 +45,7 @@ KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, 
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = b"ldconfig", b"ld-", b"ld.so", b"wandb-core"
 
+run_start_ns = FOR_EVER_NS  # for repairs.py; a script sets it before it loads a savepoint
 _library = ctypes.pythonapi
 
 

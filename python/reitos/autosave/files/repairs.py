@@ -37,12 +37,10 @@ NAMES_MAX = 3  # of kept files in a notice
 # Locks, unfinished downloads, the settings of libraries, and our own run files. Their newest state is right.
 NEVER_RETURNED = re.compile(r"(\block|/lock\.mdb|-shm|\.incomplete)$|/\.config/|\.resume(\.\w+)*$")
 
-run_start_ns = journal.FOR_EVER_NS  # a script sets it before it loads a savepoint
-
 
 def create(folder: str, ignored: str, since_ns: int) -> None:
     """Makes a journal that keeps every file from before `since_ns`, except in the folder `ignored`."""
-    Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX, run_start_ns))
+    Journal(folder, ignored).configure(Keeping(True, -1, since_ns, UPDATE_BYTES_MAX, journal.run_start_ns))
 
 
 class Recording:

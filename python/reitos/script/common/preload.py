@@ -26,6 +26,7 @@ FOR_START = (
     # Lower layers come first, to keep imports shallow. Python maps and unmaps memory for each call that crosses
     # the end of a 16 KiB block of frames, which deeply nested imports did thousands of times.
     "asyncio",
+    "filecmp",  # for putting files back after a repeated import
     "pwd",  # for the scratch processes of a plan
     "queue",  # for the workers of a data loader
     "zipfile",  # for files of weights

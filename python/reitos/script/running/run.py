@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing import load_failures
-from reitos.autosave.files import events
+from reitos.autosave.files import events, journal
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.gaps import Gap
 from reitos.autosave.saving.running_cell import RunningCell
@@ -434,8 +434,7 @@ class Run:
             self._show_plan(found)
         keeper.check_store()
         if found:
-            from reitos.autosave.files import repairs
-            repairs.run_start_ns = earlier_attempts.first_start(self._file.record)
+            journal.run_start_ns = earlier_attempts.first_start(self._file.record)
         else:
             self._require_space()
         self._settle_command_files(bool(found and not found.fork))
