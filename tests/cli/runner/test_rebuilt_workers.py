@@ -182,6 +182,25 @@ def test_loop_in_the_compiler_of_a_jit_takes_no_savepoint(cli):
     assert run(cli)[0].startswith("step 0")
 
 
+@pytest.mark.extended
+def test_training_that_calls_numba_is_restored(cli):
+    """Numba remembers the sort that it has compiled, and a restored copy of that does not compile."""
+    [libraries] = (REPO / "build/venv-libraries/lib").glob("*/site-packages")
+    cli.env.update(REITOS_PYTHON=str(ML_PYTHON), PYTHONPATH=f"{cli.env['PYTHONPATH']}:{libraries}")
+    (cli.work / "train.py").write_text("""
+import numba, numpy as np
+from autosave_cues import kill_if, save_if
+ordered = numba.njit(lambda x: np.sort(x))
+for step in range(6):
+    print(step, ordered(np.array([3.0, step]))[0], flush=True)
+    save_if(step == 2); kill_if(step == 4)
+""")
+    command = "run", "train.py", "--resume"
+    cli(*command, rc=-signal.SIGKILL)
+    done = cli(*command)
+    assert done.out == "3 3.0\n4 3.0\n5 3.0\n" and "set-up" not in done.err, done.err
+
+
 def assert_keeps_its_steps(cli, program, notice):
     write(cli, program)
     cli.env["REITOS_TEST_BUSY_S"] = "0.5"

@@ -40,7 +40,8 @@ MACHINERY = packages("""
     IPython comm debugpy executing ipykernel ipywidgets jedi jupyter_client jupyter_core matplotlib_inline
     nest_asyncio* parso prompt_toolkit psutil pydevd* pygments reitos stack_data tornado tqdm traitlets zmq
     cloudpickle dill distributed filelock joblib.externals multiprocess sqlalchemy threadpoolctl
-    llvmlite numba.core numba.cuda numba_cuda triton jax._src jaxlib tensorflow.python google.protobuf
+    llvmlite numba.core numba.cpython numba.cuda numba.np numba_cuda
+    triton jax._src jaxlib tensorflow.python google.protobuf
     matplotlib._pylab_helpers matplotlib.backends matplotlib.pyplot
     torch._* torch.ao torch.cuda torch.distributed torch.export torch.fx torch.jit torch.library
     torch.multiprocessing torch.testing torch.utils._* torch.xpu cupy._* cupy.cuda cupy_backends
