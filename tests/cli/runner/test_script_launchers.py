@@ -3,6 +3,7 @@
 import os
 import signal
 
+import both_ways
 import pytest
 from cli import REPO, Cli
 from long_cells import CUES, install_cues
@@ -94,6 +95,8 @@ def continued_lines(cli, text, *arguments):
     cli(*command, rc=-signal.SIGKILL)
     done = cli(*command)
     notices = [line for line in other_lines(done.err.splitlines()) if line.startswith("reitos:")]
+    if both_ways.forced:
+        assert "Running the set-up again" in notices.pop(0)
     assert notices[0].startswith("reitos: Continuing") and all("Files returned" in line for line in notices[1:])
     return [line for line in done.out.splitlines() if not line.startswith("[")]  # Hydra's log
 
@@ -110,6 +113,8 @@ def test_attributes_that_start_with_two_underscores_are_state(cli):
     (HYDRA, ["--multirun", "rate=2,3"], ["True 4 6", *(f"step {step}" for step in range(6)), "True 6 6"]),
 ], ids=["absl", "gin", "hydra", "multirun"])
 def test_main_under_a_library(cli, text, arguments, results):
+    if both_ways.forced and "--multirun" in arguments:
+        pytest.xfail("a set-up that ends before the loop of jobs lacks the running job's log handler")
     [packages] = (REPO / "build/venv-launchers").glob("lib/*/site-packages")
     cli.env["PYTHONPATH"] += os.pathsep + str(packages)
     (cli.work / "config.yaml").write_text(CONFIG)
