@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
-
 from reitos import _state
 from reitos.autosave.files import events
 from reitos.autosave.files.activity import OpenOutputs
@@ -13,15 +10,9 @@ from reitos.autosave.files.written_paths import PathReader
 from reitos.demand.tcp_activity import sent_segments
 from reitos.state.common.audit_events import NO_FILE
 from reitos.state.common.ignored_paths import is_output
+from reitos.state.process import memory_maps
 from reitos.state.saving.effects import Watch, effects_of
 from reitos.wording.messages import message
-
-
-def _writable_mappings() -> set[str]:
-    """Files that can be written without a system call, as through numpy.memmap."""
-    with open("/proc/self/maps", "rb") as file:
-        paths = map(os.fsdecode, re.findall(rb" rw.s [^/\n]*(/.*)", file.read()))
-    return {path for path in paths if os.path.isfile(path) and is_output(path)}
 
 
 class SideEffects:
@@ -34,7 +25,7 @@ class SideEffects:
         self._written: list[str] = []
         self._outputs = OpenOutputs(events.open_for_writing())
         self._sent: set[tuple[int, int]] = set()
-        self._own_mappings = _writable_mappings()
+        self._own_mappings = memory_maps.find_written_files()
         self.has_read_input = False
 
     def flush(self) -> None:
@@ -62,7 +53,7 @@ class SideEffects:
             return message("gpu-effect-connection", address=found["network"][0])
         if sent_segments() != self._sent:
             return message("gpu-effect-network")
-        if mapped := _writable_mappings() - self._own_mappings:
+        if mapped := memory_maps.find_written_files() - self._own_mappings:
             return message("gpu-effect-mapped-file", path=min(mapped))
         if path := next(filter(self._is_output, self._outputs.find_changed()), None):
             return message("gpu-effect-file", path=path)

@@ -488,6 +488,7 @@ TEXTS = {
     "made-by-set-up": "it uses {name}, whose state only its set-up can make",
     "magic-line-changed": "the line of the magic in which it was saved has changed",
     "managed-memory-lost": "Tensors in managed memory, such as a paged optimizer's, were restored to ordinary memory ({why}). A GPU cannot access them.",
+    "map-not-kept": "Savepoints cannot keep a copy of the memory-mapped file {path}. If the run changes it, it will not return to the savepoint after a crash, and results may differ.",
     "mirror-caught-up": "The mirror has caught up.",
     "mirror-emptied": "These may be older values: the mirror was emptied, so work on other machines is missing.",
     "mirror-failing": "This notebook is not mirrored: {why}. Its latest changes are saved on this machine only; see `reitos status`.",

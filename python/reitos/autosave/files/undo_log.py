@@ -471,6 +471,18 @@ class UndoLog:
         self.before_write(path, 0 if in_place else events.ALL_BYTES)
         self._update(self.before_naming(path), is_held=not in_place)
 
+    def hold_map(self, path: str, started_ns: int) -> bool:
+        """Copies a file that is mapped for writing at the savepoint. Returns False if that is impossible.
+
+        A write to a page that is dirty already leaves the file's time as it is. So without a copy, a file that
+        has changed since the process started must count as changed again.
+        """
+        self.hold(path, in_place=True)
+        original = self.changes.original_of(path)
+        if original and original.obstacle and original.node.mtime_ns >= started_ns:
+            self._update(self.changes.names[path], obstacle=original.obstacle)
+        return bool(original and not original.obstacle)
+
     def before_connect(self, path: str) -> bool:
         """SQLite may write whenever it has the database open. Returns whether this opened it, to copy it."""
         original = self._before_content_change(path)

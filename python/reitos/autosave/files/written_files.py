@@ -20,6 +20,7 @@ import functools
 import glob
 import hashlib
 import os
+import re
 import shutil
 import sys
 import threading
@@ -74,12 +75,15 @@ from reitos.state.common.user_code import is_users_frame
 from reitos.state.frames import NotResumable
 from reitos.state.objects import compressed_logs
 from reitos.state.objects.open_files import Content, Reopened
+from reitos.state.process import memory_maps
 from reitos.state.process.moved_folder import after_arrival
 from reitos.wording.messages import message
 
 HEARTBEAT_S = 0.5
 EXPIRY_CHECK_S = 3600
 WITHOUT_DIGITS = str.maketrans("123456789", "0" * 9)
+# Maps through which running processes communicate: named blocks, and those of SQLite, MPI, Java and joblib.
+SHARED_MEMORY = re.compile(r"^/dev/shm/[^/]+$|-shm$|/(ompi\.|openmpi-|pmix|prte\.|hsperfdata_|joblib_memmap)")
 
 
 def _keeps_files() -> bool:
@@ -136,6 +140,8 @@ class WrittenFiles:
         self._just_changed: set[str] = set()  # an event precedes the call, so they may not be open yet
         self._in_native_call: list[str] = []  # likewise, and a temporary file may replace them at the end
         self._recorded: set[Change] = set()  # opens since the last heartbeat, which all logs have
+        self._unkept_maps: set[str] = set()  # which a notice has named
+        self._started_ns = file_clock.now()
         self._closes = other_writers.CloseCounter()
         self._heartbeat_is_set = False
         self._expiry_due = 0.0  # monotonic
@@ -236,6 +242,8 @@ class WrittenFiles:
                 self._begin_run()
                 for path in events.open_databases():
                     self._record(Change(events.CONNECT, path))
+                for path in self._find_maps():
+                    self._record(Change(events.WRITE, path))
             self._is_watching = True
             self._context = contextvars.copy_context()
             self._configure()
@@ -487,6 +495,11 @@ class WrittenFiles:
         self._just_changed.update((path, kept))
         self._logs.apply(UndoLog.before_keeping, path, kept)
 
+    def _find_maps(self) -> set[str]:
+        """Returns the program's files that it can change through memory, with no event and no descriptor."""
+        return {path for path in memory_maps.find_written_files()
+                if self._is_users(path) and not is_tools_own(path) and not SHARED_MEMORY.search(path)}
+
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
 
@@ -645,7 +658,9 @@ class WrittenFiles:
                 of_children = self._children.find_open()
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
-                    self._logs.apply(self._close_except, busy | of_children | other_writers.worker_logs)
+                    busy |= of_children | other_writers.worker_logs
+                    if any(log.in_use - busy for log in self._logs):  # listing the maps takes longer
+                        self._logs.apply(self._close_except, busy | self._find_maps())
                 self._logs.remove_surplus()
                 if self._is_watching:
                     self._logs.check_space(publishes=True)
@@ -718,6 +733,10 @@ class WrittenFiles:
         connected = set(filter(self._is_followed, events.open_databases()))
         for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
             log.hold(path, writers.get(path, False))
+        for path in self._find_maps() - connected:
+            if not log.hold_map(path, self._started_ns) and path not in self._unkept_maps:
+                self._unkept_maps.add(path)
+                self._notices.show(message("map-not-kept", path=shown(path)), True)
         for path in connected:
             self._before_connect(log, path)
         for path in library_rows.open_in_caches():

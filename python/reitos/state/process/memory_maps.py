@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from reitos.state.common import departure
+from reitos.state.common.ignored_paths import is_output
 
 MAPPING = re.compile(rb"^\S+ (\S+) \S+ \S+ ([1-9]\d*) +(/.*?)( \(deleted\))?$", re.MULTILINE)
 # Shared memory, devices, and what the system's own updates replace, such as locales and fonts.
@@ -28,6 +29,12 @@ def find_data_files() -> list[MappedFile]:
     files = [MappedFile(os.fsdecode(path), int(inode), bool(deleted)) for access, inode, path, deleted in lines
              if inode not in programs and access != b"rw-p"]
     return [file for file in dict.fromkeys(files) if _is_data(file.path)]
+
+
+def find_written_files() -> set[str]:
+    """Returns the files that are mapped shared and writable, and so can change without a system call."""
+    paths = map(os.fsdecode, re.findall(rb" rw.s [^/\n]*(/.*)", Path("/proc/self/maps").read_bytes()))
+    return {path for path in paths if os.path.isfile(path) and is_output(path)}
 
 
 def _is_data(path: str) -> bool:

@@ -76,7 +76,7 @@ class OwnChanges:
             return self._explains_absence(path, name)
         if name is not None and name.is_database:  # reading changes its file; the undo compares its rows
             return True
-        if name is None or not self._has_displaced(name):
+        if name is None or not self._may_have_written(name, now):
             return self._was_running(now.mtime_ns)
         if self._changes.was_running(now.mtime_ns) and name.obstacle == OTHER_WRITER:
             return True  # a child or another rank writes it too
@@ -84,8 +84,13 @@ class OwnChanges:
             return name.obstacle != OTHER_WRITER
         return self._was_running(now.mtime_ns)
 
-    def _has_displaced(self, name: Name) -> bool:
-        """Returns whether the run has overwritten, deleted or moved the file, and not only appended to it."""
+    def _may_have_written(self, name: Name, now: Node) -> bool:
+        """Returns whether the run's recorded use of the path can have changed its earlier content.
+
+        A descriptor can write anywhere in its file without an event, but it cannot put another file there.
+        """
+        if name.was is None or name.was.inode == now.inode and now.size >= name.was.size:
+            return True
         original = self._changes.original_of(name.path)
         return bool(original and (original.copy or original.obstacle)) or self._has_unlinked(name)
 

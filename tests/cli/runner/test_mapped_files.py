@@ -1,0 +1,79 @@
+"""A file that the run changes through a memory map returns to the savepoint, and is never called replaced."""
+
+import contextlib
+
+import pytest
+from logging_programs import KILLED, LoggingRun, program
+
+# As in a native library, no object holds the map, and no descriptor leads to its file.
+BUFFER = """
+import ctypes
+def create(size):
+    pathlib.Path("buffer").touch()
+    os.truncate("buffer", size)
+    add(0)
+def add(amount):
+    with open("/proc/self/maps") as maps:
+        addresses = [int(line.split("-")[0], 16) for line in maps if line.endswith("/buffer\\n")]
+    if not addresses:
+        libc = ctypes.CDLL(None)
+        libc.mmap.restype = ctypes.c_void_p
+        descriptor = libc.open(b"buffer", os.O_RDWR)
+        addresses = [libc.mmap(None, ctypes.c_size_t(4096), 3, 1, descriptor, ctypes.c_long(0))]
+        os.close(descriptor)
+    ctypes.c_int.from_address(addresses[0]).value += amount
+def await_heartbeats():
+    # Heartbeats record the files that the run no longer uses.
+    files = sys.modules["reitos.autosave.files.written_files"].WrittenFiles
+    plain, beats = files._on_heartbeat, []
+    files._on_heartbeat = lambda self: (plain(self), beats.append(1))
+    deadline = time.monotonic() + 60
+    while len(beats) < 3:
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    files._on_heartbeat = plain
+"""
+WAYS = pytest.mark.parametrize("way", ["restore", "rebuild"])
+
+
+@pytest.fixture
+def run():
+    with contextlib.closing(LoggingRun()) as made:
+        yield made
+
+
+@WAYS
+def test_hidden_map_returns_after_each_kill(run, way):
+    run.write(program("create(4096)", """
+        if step == 4 and "reitos" in sys.modules and not os.access("cue-kill", os.F_OK):
+            await_heartbeats()
+        add(step)
+        if step == 3 and os.access(".cache/again", os.F_OK):
+            os.kill(os.getpid(), signal.SIGKILL)
+    """, definitions=BUFFER))
+    run.attempt(rc=KILLED)
+    run.attempt(way, rc=KILLED, cue="again")
+    run.finish(way)
+    run.assert_plain_files()
+
+
+@WAYS
+def test_map_that_is_too_large_is_named_before_and_after_the_kill(run, way):
+    run.write(program("create(65 << 20)", "add(step)", definitions=BUFFER))
+    assert run.attempt(rc=KILLED).err.count("cannot keep a copy of the memory-mapped file buffer") == 1
+    said = run.attempt(way).err
+    assert "buffer (too large to keep)" in said and "replaced" not in said
+
+
+@WAYS
+def test_file_that_the_run_overwrote_just_before_the_kill_does_not_block(run, way):
+    run.write(program("""
+        os.dup2(os.open("table", os.O_RDWR | os.O_CREAT), 20)
+        os.write(20, b"-")
+    """, """
+        if not os.access("cue-kill", os.F_OK):
+            os.pwrite(20, b"%d" % step, 0)
+    """))
+    run.attempt(rc=KILLED)
+    done = run.attempt(way)
+    assert "step 2" not in done.out and "step 7" in done.out and "replaced" not in done.err
