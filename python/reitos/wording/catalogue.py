@@ -482,7 +482,7 @@ TEXTS = {
     "locals-unsaved": "Local variables that could not be saved: {names}.",
     "loop-item-restored": "The old code has overwritten it. It gets the current item of its loop back.",
     "loop-keeps-items": "This outer loop keeps the items that it has started with.",
-    "loop-not-reentered": "its loop runs in a generator or a constructor",
+    "loop-not-reentered": "its loop runs in a generator, in a constructor or below a wrapper",
     "loops-not-restored": "the state of its loops could not be restored ({why})",
     "loss-of-pipe": "its pipe to {program}",
     "made-by-set-up": "it uses {name}, whose state only its set-up can make",

@@ -14,10 +14,37 @@ LOOP = """
         finish(step, total)
 """
 
+# The file that a launcher runs, as torchtune's does. It has state in an object, a class and a global variable.
+RECIPE = """
+calls = 0
+class Recipe:
+    made = 0
+    def train(self, steps):
+        global calls
+        self.total = 0
+        for step in range(steps):
+            calls += 1; Recipe.made += 2; self.total += step
+            stop_searching()
+            finish(step, (calls, Recipe.made, self.total, isinstance(self, Recipe)))
+if __name__ == "__main__":
+    recipe = Recipe()
+    recipe.train(0)  # the same function, from another line
+    recipe.train(8)
+    print("result", calls, recipe.total)
+"""
+LAUNCHER = IMPATIENT + """
+import runpy
+def main():
+    given = {"finish": finish, "stop_searching": stop_searching}
+"""
+
 # These continue exactly, without PyTorch.
 EXACT = {
     "native decorator": IMPATIENT + "import functools\n@functools.lru_cache\ndef main(factor=3):" + LOOP,
     "constructor": IMPATIENT + "main = lambda: Fit(abs(-3))\nclass Fit:\n  def __init__(self, factor):" + LOOP,
+    "recipe under runpy": LAUNCHER + "    runpy.run_path('recipe.py', given, '__main__')",
+    "recipe under exec": LAUNCHER + """\
+    exec(compile(open("recipe.py").read(), "recipe.py", "exec"), {**given, "__name__": "__main__"})""",
     "pool in a generator": """
 def batches():
     with mp.Pool(1) as pool:

@@ -31,6 +31,7 @@ def cli():
         made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000",
                         REITOS_TEST_BUSY_S=str(DEADLINE), OMP_NUM_THREADS="1")
         (made.work / "helper.py").write_text(programs.HELPER)
+        (made.work / "recipe.py").write_text(pipelines.RECIPE)
         yield made
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import inspect
+import itertools
 import linecache
 import sys
 import traceback
@@ -182,6 +183,30 @@ def frames_of_cell(innermost: types.FrameType | None, code: CellCode) -> list[ty
     return []
 
 
+def _is_runpy(frame: types.FrameType) -> bool:
+    return frame.f_globals.get("__name__") == "runpy"
+
+
+def _is_in_own_loop(frame: types.FrameType) -> bool:
+    return any(frame.f_lasti in span for span in running_spans(frame.f_code))
+
+
+def _only_launches(frame: types.FrameType, code: CellCode) -> bool:
+    """Returns whether a frame needs no level, because a set-up that runs again comes to the same call in it.
+
+    These are the frames of runpy, and the top level of a text that runpy or exec() runs, outside its loops.
+    """
+    if _is_runpy(frame):
+        return True  # the frame below decides
+    return code.passes_any_call and frame.f_code.co_name == "<module>" and not _is_in_own_loop(frame)
+
+
+def list_launch_lines(frame: types.FrameType, caller: types.FrameType) -> list[int]:
+    """Returns the lines of the launching top levels between two levels. They tell two calls there apart."""
+    between = itertools.takewhile(lambda each: each[0] is not caller, traceback.walk_stack(frame))
+    return [line for each, line in between if each.f_code.co_name == "<module>"]
+
+
 def _enter_function(caller: Level, frame: types.FrameType, is_driven: bool) -> Level:
     """Returns the level of a function that `caller` has called. Raises NotResumable."""
     _require_plain_function(frame, may_suspend=is_driven)
@@ -195,6 +220,7 @@ def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[
     """Yields the levels from the cell inwards. Raises NotResumable at the first that cannot be re-entered."""
     frame_reader.require_supported_interpreter()
     caller: Level | None = None
+    is_launched = False
     for frame in frames_of_cell(innermost, code):
         entry = entry_of(frame.f_code)
         if entry is not None and not entry.has_arrived:
@@ -208,8 +234,12 @@ def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[
             if code.body_of(frame.f_code) is None:
                 continue  # the magic's own code
             caller = Level(frame, code.map_of(frame.f_code), None)
+        elif is_calling and _only_launches(frame, code):
+            is_launched = True
+            continue
         else:
-            is_driven = code.passes_any_call and _is_driven(caller, frame)
+            is_driven = code.passes_any_call and (is_launched or _is_driven(caller, frame))
+            is_launched = False
             caller = _enter_function(caller, frame, is_driven)
         yield caller
 
@@ -252,11 +282,13 @@ def is_in_loop(innermost: types.FrameType, code: CellCode) -> bool:
     top = max((index for index, frame in enumerate(frames) if code.body_of(frame.f_code)), default=0)
     with contextlib.suppress(NotResumable):  # loops further in are of no use
         for index, frame in enumerate(frames):
+            if _is_runpy(frame):
+                continue
             if index > top:
                 _require_plain_function(frame, may_suspend=code.passes_any_call)
             elif code.body_of(frame.f_code) is None:
                 continue
-            if any(frame.f_lasti in span for span in running_spans(frame.f_code)):
+            if _is_in_own_loop(frame):
                 return True
     return False
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import functools
+import itertools
 import sys
 import types
 import zlib
@@ -15,7 +16,7 @@ from reitos import _state
 from reitos.analysis.names import GLOBAL_LOADS, instructions, may_read_namespace
 from reitos.autosave import NotResumable
 from reitos.autosave.frames import module_texts, redirection, run_magic
-from reitos.autosave.frames.call_stack import Level, is_library
+from reitos.autosave.frames.call_stack import Level, is_library, list_launch_lines
 from reitos.autosave.frames.cell_code import shape_of
 from reitos.autosave.frames.constants import Constants
 from reitos.state.frames import definitions, frame_reader, reentry
@@ -37,6 +38,7 @@ class SavedTopLevel(TypedDict, total=False):
 
 class OptionalEntries(TypedDict, total=False):
     module_texts: dict[str, bytes]  # for running the set-up again; older savepoints lack it
+    launch_lines: list[list[int]]  # for each function, if there is `reached`; see list_launch_lines()
     reached: int  # the index of the last frame that cannot be re-entered, if there is one
 
 
@@ -198,6 +200,8 @@ def capture(levels: list[Level], namespace: dict[str, object], callee: object = 
                 reached.value(namespace[name])
     if driven := [index for index, level in enumerate(levels) if level.is_driven]:
         position["reached"] = driven[-1]
+        position["launch_lines"] = [list_launch_lines(level.frame, caller.frame)
+                                    for caller, level in itertools.pairwise(levels) if level.definition]
     _keep_shared(position, [level for level in levels if level.definition], namespace)
     if callee is not None:
         _stacks(position)[-1].append(callee)

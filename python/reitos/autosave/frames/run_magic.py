@@ -53,8 +53,7 @@ def read_script(script: SavedScript) -> bytes:
 @dataclass
 class Running:
     data: bytes
-    main: types.ModuleType | None  # the notebook's, if the magic has replaced it
-    argv: list[str]  # likewise
+    argv: list[str]  # the notebook's, which the magic has replaced
     caller: types.FrameType  # of safe_execfile()
 
 
@@ -91,16 +90,19 @@ def capture(frame: types.FrameType) -> SavedScript | None:
 
 
 @contextlib.contextmanager
-def as_outside_scripts() -> Iterator[None]:
-    """For a save. Its state is loaded before the magic runs, and the magic puts back what it finds."""
+def as_outside_scripts(own_main: types.ModuleType) -> Iterator[None]:
+    """For a save. Its state is loaded before the magic runs, and the magic puts back what it finds.
+
+    `own_main` is the module of the cell's variables. The magic, and runpy too, give its name to their script.
+    """
     main, argv = sys.modules["__main__"], sys.argv
+    sys.modules["__main__"] = own_main
     if outermost := next(iter(_running.values()), None):
-        sys.modules["__main__"], sys.argv = outermost.main or main, outermost.argv
+        sys.argv = outermost.argv
     try:
         yield
     finally:
-        if outermost:
-            sys.modules["__main__"], sys.argv = main, argv
+        sys.modules["__main__"], sys.argv = main, argv
 
 
 class RunMagic:
@@ -138,7 +140,7 @@ class RunMagic:
             return
         if saved:
             _plot_settings(caller).update(saved.get("plot_settings", {}))
-        _running[path] = Running(data, magic.f_locals["restore_main"], magic.f_locals["save_argv"], caller)
+        _running[path] = Running(data, magic.f_locals["save_argv"], caller)
         try:
             with self._globals(namespaces[0], saved) as namespace, self._compiling(data, whole, bool(saved)):
                 self._execute(path, namespace, namespace, **{**options, "shell_futures": True})

@@ -135,6 +135,7 @@ class RunningCell:
         self.source = cells.source
         self.count = cells.count
         self.namespace = host.namespace
+        self._main = sys.modules["__main__"]
         self.code = CellCode()
         self.inputs = RunInputs(self.files)
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
@@ -850,7 +851,7 @@ class RunningCell:
                 self._choose_variables_to_compare(is_preempted)
                 may_stop = self.schedule.may_stop_cell() or is_preempted
                 loop_goes_on = not may_stop and code_of(where) != "place-before-line"
-                with (libraries_held(), run_magic.as_outside_scripts(), self.rebuilding.encoding(),
+                with (libraries_held(), run_magic.as_outside_scripts(self._main), self.rebuilding.encoding(),
                       findings.collecting() as found):
                     self._rewrites.save(functools.partial(self._saver.save, record), loop_goes_on)
             except BaseException as error:  # a reducer of the notebook may raise anything

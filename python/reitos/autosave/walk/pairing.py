@@ -61,6 +61,10 @@ class Pairing:
         self._roots.append((saved, live, name, is_optional))
         self._hold(saved, live, Path(None, name, is_optional))
 
+    def identify(self, saved: Any, live: Any) -> None:
+        """Lets `live` stand for `saved` wherever that is referred to. Nothing is written into it."""
+        self.pairs[id(saved)] = Pair(saved, live)
+
     def _hold(self, saved: Any, live: Any, path: Path) -> None:
         if type(saved) not in ATOMS:
             self._slots.append((saved, path))

@@ -26,7 +26,7 @@ from typing import Any, Protocol
 from reitos.autosave.continuing.corrections.running_loops import TOP_LEVEL
 from reitos.autosave.continuing.following import copies
 from reitos.autosave.continuing.following.route import RouteStep
-from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.call_stack import Level, list_launch_lines
 from reitos.autosave.frames.cell_code import CellCode
 from reitos.autosave.frames.watcher import RETURN, Offsets, Watcher
 from reitos.patches import import_hooks
@@ -153,7 +153,12 @@ class Follower:
             if body is not step.body:
                 return
             level = Level(frame, self._code.map_of(code), None)
+        elif code.co_name == "<module>" and step.launch_lines:
+            self._watcher[frame] = Offsets((), 0.0)  # only a watched frame reports its calls
+            return
         elif code.co_name == step.name and (reentry.entry_of(code) or copies.has_source(code, step)):
+            if list_launch_lines(frame, visits[-1].level.frame) != step.launch_lines:
+                return
             definition, code_map = frame_reader.source_of(code)
             level = Level(frame, code_map, definition)
             if step.code is None:  # a comparison's route comes without syntax

@@ -54,6 +54,7 @@ class RouteStep:
     code: types.CodeType | None = None  # None at the top level
     is_last: bool = False
     may_reenter: bool = False  # all frames below it can be re-entered
+    launch_lines: list[int] = field(default_factory=list)  # see call_stack.list_launch_lines()
 
     # Only for a comparison (setup/loop_stop.py).
     progress: dict[int, int] = field(default_factory=dict)  # of each outer loop, by its number

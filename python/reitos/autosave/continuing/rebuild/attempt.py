@@ -80,6 +80,8 @@ def _read_steps(frames: dict[str, Any]) -> list[RouteStep]:
         body = definitions.from_text(code, saved["text"]).body
         steps.append(RouteStep(code.co_name, saved["point"], saved["text"], body, saved["stack"], code,
                                may_reenter=True))
+    for step, lines in zip(steps[len(frames["top_levels"]):], frames.get("launch_lines", ()), strict=False):
+        step.launch_lines = lines
     steps[-1].is_last = True
     for step in steps[:frames.get("reached", 0)]:
         step.may_reenter = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import types
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
 from reitos import _state
@@ -12,6 +12,7 @@ from reitos.autosave.continuing.rebuild import running_blocks
 from reitos.autosave.frames import position as positions
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.position import Position
+from reitos.autosave.walk.graph import is_made
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing
 from reitos.autosave.walk.pairs import Mismatch
@@ -77,12 +78,27 @@ class Frames:
     def _live_variable(self, depth: int, name: str) -> Any:
         return self._variables[depth].get(name, ABSENT) if depth < len(self._variables) else ABSENT
 
+    def _list_scopes(self) -> Iterator[tuple[object, dict[str, Any], dict[str, Any]]]:
+        """Yields the running globals that no importable module has, as those of a file that runpy runs.
+
+        Each comes as the node that stands for the dict, the saved variables, and the live dict.
+        """
+        for frame, level in zip(self._frames, self._levels, strict=False):
+            function = frame.get("function") or frame.get("script", {}).get("owner")
+            if is_made(function, "function") and is_made(function.args[2], "globals"):
+                saved = {name: value for name, value in function.state[8].items() if not name.startswith("__")}
+                yield function.args[2], saved, level.frame.f_globals
+
     def add_to(self, pairing: Pairing, names: list[str]) -> None:
         """Adds the variables and the stack of each frame. `names` has what to call each frame."""
         for frame, stack in zip(self._frames, self._stacks, strict=False):
             for saved, value in zip(frame["stack"], stack.values, strict=False):
                 for held in running_blocks.list_held(saved, value):
                     pairing.add(*held, is_optional=True)
+        for scope, variables, live_scope in self._list_scopes():
+            pairing.identify(scope, live_scope)
+            for name, saved in variables.items():
+                pairing.add(saved, live_scope.get(name, ABSENT), name, is_optional=True)
         for depth, frame in enumerate(self._frames):
             for name, saved in (*frame.get("cells", {}).items(), *frame.get("variables", {}).items()):
                 pairing.add(saved, self._live_variable(depth, name), name)
@@ -112,6 +128,9 @@ class Frames:
 
     def load(self, loader: Loader) -> Position:
         """Returns the position with real values. The running frames get them from write()."""
+        for _, variables, scope in self._list_scopes():
+            values = {name: loader.slot(saved, scope.get(name, ABSENT)) for name, saved in variables.items()}
+            scope.update((name, value) for name, value in values.items() if value is not ABSENT)
         for depth, frame in enumerate(self._frames):
             loaded = {"stack": self._load_stack(depth, loader)}
             for key in frame.keys() & {"cells", "variables"}:

@@ -44,7 +44,8 @@ if TYPE_CHECKING:
     from reitos.autosave.frames.position import Position
 
 UNSAVED_CODES = {"value-unsaved"}
-NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code"}
+NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by-native-code",
+                       "top-level-code-running"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 RESTORABLE_KEPT_S = 600  # the same, if its last savepoint was in such a loop
 NAMES_MAX = 20
