@@ -71,8 +71,11 @@ def test_file_that_the_run_overwrote_just_before_the_kill_does_not_block(run, wa
         os.dup2(os.open("table", os.O_RDWR | os.O_CREAT), 20)
         os.write(20, b"-")
     """, """
-        if not os.access("cue-kill", os.F_OK):
-            os.pwrite(20, b"%d" % step, 0)
+        if step == 4 and "reitos" in sys.modules and not os.access("cue-kill", os.F_OK):
+            pathlib.Path("cue-kill").touch()
+            time.sleep(0.05)  # file times are coarse, and the write must follow the undo log's last record
+            os.pwrite(20, b"+", 0)
+            os.kill(os.getpid(), signal.SIGKILL)
     """))
     run.attempt(rc=KILLED)
     done = run.attempt(way)
