@@ -149,13 +149,17 @@ static int is_simple(struct tensor_reader *reader, PyObject *v)
 
 static int read_source(const struct tensor_reader *reader, PyObject *v, struct simple_tensor *ret)
 {
-    ret->source = get(reader->base, v);
-    if (!ret->source)
+    ret->source = get(reader->storage, v);
+    PyObject *base = ret->source ? get(reader->base, v) : NULL;
+    if (!base)
         return -1;
-    if (ret->source == Py_None) {
-        Py_SETREF(ret->source, get(reader->storage, v));
-        return ret->source ? 0 : -1;
+    /* A view keeps its base when either of them gets another storage: base_of() in tensors.py. */
+    int is_view = base == Py_None ? 0 : gives(reader->storage, base, ret->source);
+    if (is_view <= 0) {
+        Py_DECREF(base);
+        return is_view;
     }
+    Py_SETREF(ret->source, base);
     PyObject *creation = get(reader->creation, v);
     if (!creation)
         return -1;

@@ -14,7 +14,7 @@
 enum { TENSOR_FLAGS = 3 };
 
 struct simple_tensor { /* owns its references */
-    PyObject *source;  /* the base of a view, or else the storage */
+    PyObject *source;  /* the base of a view that shares its storage, or else the storage */
     PyObject *dtype, *size, *stride, *offset;
     PyObject *creation;       /* autograd's number for the kind of view; NULL unless it is one */
     bool flags[TENSOR_FLAGS]; /* conjugated, negated, made in inference mode */

@@ -119,7 +119,8 @@ def count_handled(variables):
 def check_records():
     """The encoder writes the bytes that the handlers lead to, and needs those only once for each dtype."""
     table = np.arange(40).reshape(20, 2)
-    variables = {"table": table, "rows": [*make_rows(20), *map(torch.from_numpy, table)]}
+    replaced = torch.zeros(4)[:3].set_(torch.ones(3))  # its base has the old storage
+    variables = {"table": table, "rows": [*make_rows(20), *map(torch.from_numpy, table), replaced]}
     assert count_handled(variables) < 10
     assert count_handled({"rows": decode(encode(variables))["rows"]}) < 10
     fast = encode(variables)

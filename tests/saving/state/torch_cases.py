@@ -51,6 +51,14 @@ case("views", "x = torch.zeros(10); v = x[2:5]; w = x.view(2, 5); same = x; i = 
      "v[0] = 9; i[0] = 1; result = [x.tolist(), w.tolist(), same is x, d.tolist(), v.data_ptr() - x.data_ptr(), v._base is x, d._is_view()]")
 case("view_without_its_base", "v = torch.arange(10.).reshape(2, 5)[1]; o = torch.arange(6.)[::2]; pair = [v, v[1:]]",
      "pair[1][0] = 7; result = [v.tolist(), o.tolist(), pair[0] is v]")
+case("views_with_another_storage", """
+class Meta(torch.Tensor): pass
+batch = torch.tensor([]).as_subclass(Meta); batch.set_(torch.ones(3).share_memory_().untyped_storage(), 0, (3,), (1,))  # as MONAI receives one from a worker
+by_set = torch.zeros(4)[:3]; by_set.set_(torch.full((3,), 2.)); by_data = torch.zeros(4)[:3]; by_data.data = torch.full((3,), 3.)
+base = torch.full((4,), 4.); left = base[1:]; twin = base[2:]; base.data = torch.zeros(4); later = by_data[1:]
+tagged = torch.zeros(4)[:3]; tagged.data = torch.full((3,), 5.); tagged.tag = 1
+grown = torch.arange(2.)[1:]; grown.resize_(4).fill_(6); values = torch.eye(2).to_sparse().values()
+""", "twin[0] = 7; later[0] = 8; result = [t.tolist() for t in (batch, by_set, by_data, base, left, twin, later, tagged, grown, values)]")
 case("views_of_the_graph", "x = torch.zeros(3); v = x[1:]; a, b = torch.ones(4).split(2); w = torch.ones(2, requires_grad=True)",
      """
 v.mul_(0).add_(w * 3); x.sum().backward(); result = [w.grad.tolist(), x.requires_grad]

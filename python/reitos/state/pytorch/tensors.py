@@ -14,6 +14,7 @@ import re
 import sys
 import weakref
 from io import open  # the notebook may wrap the builtin one
+from typing import Any
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import cell_content, slots_of
@@ -29,6 +30,18 @@ restored = weakref.WeakValueDictionary()  # arrays that storages were made from,
 
 def storage_of(t):
     return t.untyped_storage() if hasattr(t, "untyped_storage") else t._storage()  # torch 1
+
+
+def base_of(t: Any) -> Any:
+    """Returns the tensor whose storage a view shows, or None.
+
+    PyTorch keeps `_base` when either of the two gets another storage, as through set_() or `.data`. The values
+    of a sparse tensor have a base without any storage.
+    """
+    base = t._base
+    if base is not None and base.layout is t.layout and storage_of(base)._cdata == storage_of(t)._cdata:
+        return base
+    return None
 
 
 def device_of(storage):
@@ -86,7 +99,7 @@ class Tensors:
         parts = v.dtype, tuple(v.size()), v.stride(), v.storage_offset()
         flags = v.is_conj(), v.is_neg(), v.is_inference()
         flags = flags if any(flags) else None
-        if v._is_view() and not graph:
+        if not graph and base_of(v) is not None:
             return v._base, *parts, flags, int(self.creation(v)) if self.creation else None
         return self.canonical(storage_of(v)), *parts, flags, None
 
