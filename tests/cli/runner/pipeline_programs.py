@@ -16,14 +16,17 @@ LOOP = """
 
 # The file that a launcher runs, as torchtune's does. It has state in an object, a class and a global variable.
 RECIPE = """
+import time
 calls = 0
 class Recipe:
     made = 0
     def train(self, steps):
         global calls
-        self.total = 0
+        self.total = self.waited = 0
+        begun = time.perf_counter()
         for step in range(steps):
             calls += 1; Recipe.made += 2; self.total += step
+            self.waited, begun = self.waited + time.perf_counter() - begun, time.perf_counter()
             stop_searching()
             finish(step, (calls, Recipe.made, self.total, isinstance(self, Recipe)))
 if __name__ == "__main__":

@@ -173,7 +173,7 @@ def test_vector_environments_continue_exactly(cli, name):
 
 @pytest.mark.parametrize("name", pipelines.EXACT)
 def test_pipeline_or_wrapper_continues_exactly(cli, name):
-    assert_continues_exactly(cli, pipelines.EXACT[name])
+    assert "Differs" not in assert_continues_exactly(cli, pipelines.EXACT[name])
 
 
 def test_loop_in_the_compiler_of_a_jit_takes_no_savepoint(cli):

@@ -41,7 +41,7 @@ from reitos.resources import gate
 from reitos.state.common import continue_options, deviations, names
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.reflection import class_name
-from reitos.state.common.user_code import is_own_module, own_modules
+from reitos.state.common.user_code import own_modules
 from reitos.state.daemon.witness_store import WitnessStore
 from reitos.state.process import modules
 from reitos.wording.messages import message
@@ -183,7 +183,7 @@ class Verifier:
         self._comparison = Comparison(self._witness, lambda: volatile.find(self._list_sources()))
         self._losses = LossWatch(self._witness)
         self._has_changes = False  # a plan has changed the run
-        self._library_texts: list[str] = []  # of the functions that run at the compared step
+        self._running_texts: list[str] = []  # of the functions that run at the compared step
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
@@ -215,7 +215,7 @@ class Verifier:
             yield python
             if source.lstrip().startswith("%%"):  # the body of a magic has become a string
                 yield context.host.to_python(source.lstrip().partition("\n")[2])
-        yield from map(textwrap.dedent, self._library_texts)
+        yield from map(textwrap.dedent, self._running_texts)
         for name in sorted(own_modules):
             yield from (text.decode(errors="replace") for text in modules.known_texts(name)[-1:])
 
@@ -378,8 +378,7 @@ class Verifier:
         if not observation.await_devices():
             return
         series = self._witness.series[old.series]
-        self._library_texts = [level.definition.text for level in levels
-                               if level.definition and not is_own_module(level.frame.f_globals.get("__name__"))]
+        self._running_texts = [level.definition.text for level in levels if level.definition]
         with saving_quietly():
             new = StepRecord(old.series, old.passes, places.position_of(levels), 0,
                              observation.read_values(levels, series.probes, old.values),
