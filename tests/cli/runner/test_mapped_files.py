@@ -1,6 +1,9 @@
 """A file that the run changes through a memory map returns to the savepoint, and is never called replaced."""
 
 import contextlib
+import ctypes
+import mmap
+import os
 
 import pytest
 from logging_programs import KILLED, LoggingRun, program
@@ -55,6 +58,42 @@ def test_hidden_map_returns_after_each_kill(run, way):
     run.attempt(way, rc=KILLED, cue="again")
     run.finish(way)
     run.assert_plain_files()
+
+
+@contextlib.contextmanager
+def mapped_without_descriptor(path):
+    libc = ctypes.CDLL(None)
+    libc.mmap.restype = ctypes.c_void_p
+    size = ctypes.c_size_t(4096)
+    descriptor = os.open(path, os.O_RDWR)
+    address = libc.mmap(None, size, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, descriptor,
+                        ctypes.c_long(0))
+    os.close(descriptor)
+    try:
+        yield ctypes.c_int.from_address(address)
+    finally:
+        libc.munmap(ctypes.c_void_p(address), size)
+
+
+@pytest.mark.parametrize("since", ["start", "kill"])
+def test_map_that_another_process_shares_is_not_rewound(run, since):
+    run.write(program("add(0)", "add(1)", definitions=BUFFER, files={"buffer": "\0" * 4096}))
+    if since == "kill":
+        run.attempt(rc=KILLED)
+    with mapped_without_descriptor(run.work / "buffer") as counter:
+        if since == "start":
+            run.attempt(rc=KILLED)
+        said = run.attempt("restore").err
+        assert counter.value == 5 + 5
+    assert ("NOT returned" in said) == (since == "kill"), said
+
+
+def test_map_with_a_locked_byte_is_not_rewound(run):
+    lock = "os.dup2(os.open('buffer', os.O_RDONLY), 20); import fcntl; add(0); fcntl.lockf(20, fcntl.LOCK_SH, 1)"
+    run.write(program(lock, "add(1)", definitions=BUFFER, files={"buffer": "\0" * 4096}))
+    run.attempt(rc=KILLED)
+    run.finish("restore")
+    assert (run.work / "buffer").read_bytes()[0] == 5 + 5
 
 
 @WAYS

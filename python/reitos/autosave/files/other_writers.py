@@ -11,13 +11,17 @@ import contextlib
 import ctypes
 import glob
 import os
+import re
 import stat
 import struct
 import time
 from collections.abc import Callable, Collection
+from pathlib import Path
 
 from reitos.autosave.files import events
+from reitos.autosave.files.nodes import survey
 from reitos.state.common import descriptor_origins
+from reitos.state.process import memory_maps
 
 IN_CLOSE_WRITE, IN_OPEN = 0x8, 0x20  # the opens keep inotify from merging the closes
 EVENT = struct.Struct("iIII")
@@ -48,17 +52,30 @@ def written_by(pid: int | str) -> set[str]:
     return found
 
 
-def held_by_others(paths: Collection[str]) -> set[str]:
-    """Those of `paths` that another process has open for writing."""
+def held_by_others(paths: Collection[str], find: Callable[[int], set[str]] = written_by) -> set[str]:
+    """Those of `paths` that another process has open for writing, or that `find` returns for it."""
     found: set[str] = set()
     deadline = time.monotonic() + SEARCH_S
     for pid in sorted(map(int, filter(str.isdecimal, os.listdir("/proc") if paths else ())), reverse=True):
         with contextlib.suppress(OSError):  # it has ended, or is another user's
-            if (written := written_by(pid).intersection(paths)) and not _is_descendant(pid):
+            if (written := find(pid).intersection(paths)) and not _is_descendant(pid):
                 found |= written
         if time.monotonic() > deadline:
             break
     return found
+
+
+def find_private_maps(paths: set[str]) -> set[str]:
+    """Returns those of this process's mapped files that hold its data, and do not coordinate processes.
+
+    Rewinding such a file would harm the others. Either one of them maps it too, or it has a lock on some of its
+    bytes for those that may come, as LMDB's table of readers has.
+    """
+    locked = []
+    with contextlib.suppress(FileNotFoundError):  # some sandboxes have no such list
+        locked = re.findall(r":(\d+) \d+ \d+\n", Path("/proc/locks").read_text() if paths else "")
+    unlocked = {path for path, node in survey(paths).items() if node and node.inode.split()[0] not in locked}
+    return unlocked - held_by_others(unlocked, memory_maps.find_written_files)
 
 
 class ChildrensFiles:

@@ -497,8 +497,9 @@ class WrittenFiles:
 
     def _find_maps(self) -> set[str]:
         """Returns the program's files that it can change through memory, with no event and no descriptor."""
-        return {path for path in memory_maps.find_written_files()
-                if self._is_users(path) and not is_tools_own(path) and not SHARED_MEMORY.search(path)}
+        return other_writers.find_private_maps({
+            path for path in memory_maps.find_written_files()
+            if self._is_users(path) and not is_tools_own(path) and not SHARED_MEMORY.search(path)})
 
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
@@ -660,7 +661,7 @@ class WrittenFiles:
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
                     busy |= of_children | other_writers.worker_logs
                     if any(log.in_use - busy for log in self._logs):  # listing the maps takes longer
-                        self._logs.apply(self._close_except, busy | self._find_maps())
+                        self._logs.apply(self._close_except, busy | memory_maps.find_written_files())
                 self._logs.remove_surplus()
                 if self._is_watching:
                     self._logs.check_space(publishes=True)
@@ -881,4 +882,5 @@ class WrittenFiles:
         if _keeps_files():
             return UndoSteps(dict.fromkeys(changes.names, f"{continue_options.VARIABLE} has keep-files"))
         shared = other_writers.held_by_others(changes.names)
+        shared |= other_writers.held_by_others(changes.names, memory_maps.find_written_files)
         return StepFinder(changes, folder, dict.fromkeys(shared, OTHER_WRITER)).run()

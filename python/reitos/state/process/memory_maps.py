@@ -31,9 +31,9 @@ def find_data_files() -> list[MappedFile]:
     return [file for file in dict.fromkeys(files) if _is_data(file.path)]
 
 
-def find_written_files() -> set[str]:
+def find_written_files(pid: int | str = "self") -> set[str]:
     """Returns the files that are mapped shared and writable, and so can change without a system call."""
-    paths = map(os.fsdecode, re.findall(rb" rw.s [^/\n]*(/.*)", Path("/proc/self/maps").read_bytes()))
+    paths = map(os.fsdecode, re.findall(rb" rw.s [^/\n]*(/.*)", Path(f"/proc/{pid}/maps").read_bytes()))
     return {path for path in paths if os.path.isfile(path) and is_output(path)}
 
 
