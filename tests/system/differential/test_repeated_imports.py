@@ -226,6 +226,34 @@ def test_loading_a_variable_leaves_the_files_of_its_run_alone(cli):
     assert (cli.work / "log").read_text() == "0\n1\n2\n"
 
 
+def test_loading_a_variable_runs_no_command_on_the_files_of_its_run(cli):
+    """The run may still be writing them, so putting them back afterwards would be too late."""
+    kill_script(cli, "os.system('rm -rf out; mkdir out; echo header > log')\nclass Model: pass",
+                "model = project.Model(); open(f'out/{step}', 'w'); print(step, file=open('log', 'a'))")
+    paths = [cli.work / name for name in ("log", "out", "out/0")]
+    before = [path.stat().st_ctime_ns for path in paths]
+    env = {**cli.env, "PYTHONPATH": str(BUILD / "python"), "PATH": f"{BUILD}:{cli.env['PATH']}"}
+    subprocess.run([PYTHON, "-c", "import reitos; reitos.load('train.py', 'model')"], cwd=cli.work, env=env,
+                   check=True, timeout=DEADLINE)
+    assert [path.stat().st_ctime_ns for path in paths] == before
+
+
+def test_commands_do_not_fail_at_what_the_module_has_removed(cli):
+    cli.env["SCRATCH"] = str(cli.work)
+    kill_script(cli, """\
+shutil.rmtree('code', ignore_errors=True)
+subprocess.run(['git', 'init', '-q', 'code'], check=True)
+Path('latest').unlink(missing_ok=True)
+subprocess.run(['ln', '-s', 'train.py', 'latest'], check=True)
+for number, start in enumerate(['$SCRATCH/', '-pv ', '--parents ', '-m 755 ']):
+    shutil.rmtree(f'out{number}', ignore_errors=True)
+    subprocess.run(f'mkdir {start}out{number}', shell=True, check=True)
+    Path(f'out{number}/settings').write_text('1')
+""", "print(step, project.number)")
+    done = cli(*RUN)
+    assert done.out == "2 3\n3 3\n" and "Rebuil" not in done.err, done.err
+
+
 @pytest.mark.extended
 def test_large_files_maps_locks_and_the_working_directory(cli):
     kill_script(cli, """\

@@ -19,6 +19,7 @@ from reitos.autosave.continuing.first_start.first_view import FirstView
 from reitos.autosave.files.imports import calls
 from reitos.autosave.files.imports.calls import Calls
 from reitos.autosave.files.imports.descriptors import Descriptors
+from reitos.autosave.files.imports.programs import Programs
 from reitos.autosave.files.views.file_calls import Function
 from reitos.patches import import_hooks
 
@@ -33,7 +34,7 @@ class FirstCalls(Calls):
     def __init__(self, view: FirstView, descriptors: Descriptors, is_active: Callable[[], bool]) -> None:
         self._first_view, self._is_active = view, is_active
         self._is_on = False
-        super().__init__(view, descriptors)
+        super().__init__(view, descriptors, Programs(view))
         self._add(self._wrap(os.chdir, self._translating(view.to_enter)))
 
     def is_plain_read(self, plain: Function, args: tuple[Any, ...], named: dict[str, Any]) -> bool:

@@ -134,10 +134,10 @@ def _is_relative(path: object) -> bool:
 class Calls(FileCalls):
     """For one thread. Switches are in place between turn_on() and turn_off()."""
 
-    def __init__(self, view: View, descriptors: Descriptors) -> None:
+    def __init__(self, view: View, descriptors: Descriptors, programs: Programs) -> None:
         super().__init__(view)
         self.pid = os.getpid()
-        self._view, self._descriptors, self._programs = view, descriptors, Programs(view)
+        self._view, self._descriptors, self._programs = view, descriptors, programs
         self._wrapper_of: dict[int, Function] = {}  # by the id() of the plain function
         self._places: list[Place] = []
         self._searched: set[str] = {"posix", "_io", "_sqlite3"}  # the import system uses the first two
@@ -145,7 +145,7 @@ class Calls(FileCalls):
             self._add(wrapper)
         self._add(self._wrap(os.truncate, self._translating(view.to_truncate)))
         self._add(self._wrap(os.mkdir, self._make_folder))
-        self._add(self._programs.wrap_system(os.system))
+        self._add(programs.wrap_system(os.system))
         for name, class_name in file_calls.HOLDERS:
             if holder := getattr(sys.modules.get(name), class_name, None):
                 self._search(holder)

@@ -1,9 +1,9 @@
 """Runs the user's modules that one restore imports, and tidies up when that restore ends.
 
 The modules share one View. While the code of one of them runs, calls.py leads the thread's file functions
-through that view. When it ends, repairs.py puts back what native code and programs have changed. When the
-restore has assigned the saved variables, leftovers.py keeps or removes what is new, and descriptors.py connects
-what is still open to the real files.
+through that view, and programs.py decides on its commands. When it ends, repairs.py puts back what native code
+and programs have changed. When the restore has assigned the saved variables, leftovers.py keeps or removes what
+is new, and descriptors.py connects what is still open to the real files.
 
 An import's error passes to the restore, which reports the variables that need the module. A file that cannot be
 connected gets a notice. A process that is killed meanwhile leaves its scratch folder, and each file in its
@@ -29,6 +29,7 @@ from reitos.autosave.files.imports import is_users
 from reitos.autosave.files.imports.calls import Calls, repair_handlers
 from reitos.autosave.files.imports.descriptors import Descriptors
 from reitos.autosave.files.imports.leftovers import Leftovers
+from reitos.autosave.files.imports.programs import ImportPrograms
 from reitos.autosave.files.imports.variables import Variables
 from reitos.autosave.files.imports.view import View
 from reitos.patches import patching
@@ -36,6 +37,8 @@ from reitos.state.common.ignored_paths import TEMPORARY
 from reitos.state.objects import open_files
 from reitos.state.process import repeated_imports
 from reitos.wording.messages import message
+
+TRIES_MAX = 4  # of one import; each further one runs a command that was skipped
 
 LIBRARIES = patching.Patch("importlib._bootstrap._load_unlocked",
                            "Only while a restore imports one of your modules: lets libraries load undisturbed.")
@@ -65,7 +68,8 @@ class Session:
         self._descriptors = Descriptors(self._view)
         self._leftovers = Leftovers(self._view)
         self._variables = Variables()
-        self._calls = Calls(self._view, self._descriptors)
+        self._programs = ImportPrograms(self._view)
+        self._calls = Calls(self._view, self._descriptors, self._programs)
         self._is_on = False
         self._new: list[ModuleType] = []  # since the calls were last turned on for one of the user's modules
 
@@ -135,12 +139,23 @@ class Session:
         view.is_unchanged &= not view.moves
         shutil.rmtree(folder)
 
+    def _try(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
+        for tries_left in reversed(range(TRIES_MAX)):
+            try:
+                execute(module)
+                return
+            except Exception as error:
+                with self._calls.plainly():
+                    if not tries_left or not self._programs.may_help(error):
+                        raise
+                sys.modules["importlib"].invalidate_caches()  # the command may install a module
+
     def run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         """Executes one of the user's modules in the view."""
         if self._is_on:
             self._new.append(module)
             try:
-                execute(module)
+                self._try(execute, module)
             finally:
                 self._calls.adopt(module)
             return
