@@ -88,32 +88,49 @@ def test_other_arguments_keep_only_the_unfinished_runs_files(machine):
     assert kept(machine) == [("early", "first"), ("late", "first")]
 
 
-def test_new_start_is_refused_if_a_result_does_not_fit_twice(machine):
-    size = shutil.disk_usage(machine.work).free + (10 << 30)  # the file is sparse
+def kill_with_huge_file(machine, loops):
+    """Kills a script whose write() makes a sparse file that does not fit twice. Returns that file's size."""
+    size = shutil.disk_usage(machine.work).free + (10 << 30)
     (machine.work / "train.py").write_text(f"""{CUES}
-import os, sys
+import os, sys, time
+def write():
+    time.sleep(0.02)  # the clock of files may lag
+    with open(sys.argv[1], "wb") as file:
+        file.truncate({size} if sys.argv[1] == "run1" else 1)
 print("started")
-for step in range(3):
-    if step == 0:
-        with open(sys.argv[1], "wb") as file:
-            file.truncate({size} if sys.argv[1] == "model" else 1)
-    save_if(step == 1)
-    kill_if(step == 2)
+{loops}
+    save_if(step < 3, f"save{{step}}")
+    kill_if(step == 4)
 """)
-    machine(*RUN, "--", "model", rc=KILLED)
+    machine(*RUN, "--", "run1", rc=KILLED)
     machine.await_exit()
     (machine.work / "train.resume").unlink()
-    refused = machine(*RUN, "--", "model", rc=2)
-    assert "may overwrite" in refused.err and "/model," in refused.err and not refused.out
-    assert (machine.work / "model").stat().st_size == size
-    assert machine(*RUN, "--", "other").out == "started\n"
+    return size
 
 
-def test_program_that_cannot_be_observed_is_named_at_a_new_start(machine):
+def test_new_start_is_refused_if_a_result_does_not_fit_twice(machine):
+    size = kill_with_huge_file(machine, "for step in range(5):\n    if step == 2: write()")
+    refused = machine(*RUN, "--", "run1", rc=2)
+    assert "may overwrite" in refused.err and "/run1," in refused.err and not refused.out
+    assert (machine.work / "run1").stat().st_size == size
+    assert machine(*RUN, "--", "run10").out == "started\n"
+
+
+@pytest.mark.parametrize("build", ["write()", "for n in range(4): write(); save_if(n < 3, f'part{n}')"],
+                         ids=["at-once", "in-a-loop"])
+def test_cache_that_does_not_fit_twice_lets_a_new_start_run(machine, build):
+    kill_with_huge_file(machine, f"if not os.path.exists('run1'):\n    {build}\nfor step in range(5):")
+    assert machine(*RUN, "--", "run1").out == "started\n"
+
+
+def test_only_a_program_that_starts_others_remotely_is_named_at_a_new_start(machine):
     shutil.copy("/bin/true", machine.work / "srun")
-    (machine.work / "train.py").write_text(f"import os; os.system('./srun')\n{SCRIPT}")
+    shutil.copy("/bin/true", machine.work / "tool")
+    (machine.work / "tool").chmod(0o4755)  # the library cannot enter it
+    (machine.work / "train.py").write_text(f"import os; os.system('./srun; ./tool')\n{SCRIPT}")
     assert "cannot observe" not in attempt(machine, "first", "raise", *RUN).err
-    assert "srun, which REITOS cannot observe" in attempt(machine, "second", "finish", *RUN).err
+    said = attempt(machine, "second", "finish", *RUN).err
+    assert "srun, which REITOS cannot observe" in said and "tool" not in said
 
 
 JOB = "run", "--resume", "--", "sh", "job.sh"

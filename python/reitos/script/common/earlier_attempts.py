@@ -7,8 +7,9 @@ A run file tells of an unfinished run on any host, but a run that fails without 
 user may remove it to start over. So the start is also in DATA/unfinished, from before the program's first line
 until its success. If that record cannot be written, only the run files count.
 
-The record also names the largest outputs. A new start would have to hold two versions of each, so it is refused
-if one of them does not fit a second time.
+The record also names the largest outputs of loops. A new start would have to hold two versions of each, so it
+is refused if one of them does not fit a second time. What was written before a loop, or as one ended, may be a
+cache that a new start only reads. If it does overwrite such a file, it stops there.
 """
 
 from __future__ import annotations
@@ -17,10 +18,12 @@ import contextlib
 import os
 import shutil
 import time
+import traceback
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from reitos.script.common import job
+from reitos.state.common.user_code import is_users_frame
 
 LARGE_BYTES = 1 << 20
 LARGEST_MAX = 20
@@ -33,6 +36,10 @@ def _size_since(path: str, start_ns: int) -> int:
     except OSError:
         return 0
     return status.st_size if status.st_mtime_ns > start_ns else 0
+
+
+def _list_values(arguments: Iterable[str]) -> set[str]:
+    return {word.rpartition("=")[2].strip("./") for word in arguments}
 
 
 class Period(NamedTuple):
@@ -54,6 +61,8 @@ class EarlierAttempts:
         self._now_ns = time.time_ns()
         self._start_ns = self._record.get("start_ns", self._now_ns)
         self._largest: dict[str, list[str]] = self._record.get("largest", {})  # with the arguments in each path
+        self._place: list[int] = []  # the lines of the program's frames at the last savepoint
+        self._saved_ns = self._now_ns
 
     def begin(self, known_starts: Iterable[int] = ()) -> Period | None:
         """Records that an attempt is unfinished. Returns the period of the earlier ones, if there are any."""
@@ -65,9 +74,17 @@ class EarlierAttempts:
         return Period(start_ns, self._record.get("end_ns", self._now_ns))
 
     def note_outputs(self, paths: Iterable[str], arguments: Iterable[str]) -> None:
-        """Records the largest of the files that this attempt or an earlier one has written."""
-        values = [word.rpartition("=")[2].strip("./") for word in arguments]
-        known = self._largest | {path: [value for value in values if value in path] for path in paths}
+        """Records the largest files that were written between two savepoints of one loop. Call it at each."""
+        place = [line for frame, line in traceback.walk_stack(None) if is_users_frame(frame)]
+        known = dict(self._largest)
+        for path in paths:
+            if not _size_since(path, self._saved_ns):
+                continue
+            if place == self._place:
+                known[path] = sorted(value for value in _list_values(arguments) if value in path)
+            else:
+                known.pop(path, None)
+        self._place, self._saved_ns = place, time.time_ns()
         sizes = {path: _size_since(path, self._start_ns) for path in known}
         by_size = sorted(sizes, key=sizes.__getitem__)[-LARGEST_MAX:]
         largest = {path: known[path] for path in by_size if sizes[path] >= LARGE_BYTES}
@@ -77,10 +94,9 @@ class EarlierAttempts:
 
     def find_output_without_space(self, arguments: Iterable[str]) -> str | None:
         """Returns an output that does not fit its disk twice, unless an argument that named it has changed."""
-        command = " ".join(arguments)
         for path, values in self._largest.items():
             size = _size_since(path, self._start_ns)
-            if size and all(value in command for value in values):
+            if size and _list_values(arguments).issuperset(values):
                 disk = shutil.disk_usage(path)
                 if disk.total and size > disk.free:  # a mounted bucket reports no size
                     return path
