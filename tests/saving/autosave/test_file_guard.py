@@ -104,6 +104,8 @@ def machine(tmp_path):
 @pytest.mark.parametrize("cell", [BEST, f"!{PYTHON} train.py"], ids=["cell", "command"])
 def test_cell_stops_until_the_replaced_file_is_accepted(nb, cell):
     (nb.folder / "train.py").write_text(BEST)
+    if cell != BEST:  # a cell that waits for a command has no loop to rebuild
+        nb.only_restore()
     nb.c.execute(cell)
     nb.run("import pathlib; pathlib.Path('best').write_text('test')")
     for _ in range(2):
