@@ -87,11 +87,13 @@ static char *const *offer_journal(void)
     return *child_environment_value(offered, AUDIT_ENV_WRITES) ? offered : NULL;
 }
 
-/* Such a program loads the library, but what it starts on another host does not. */
+/* Such a program loads the library, but what it starts on another host does not. Git sets that
+ * variable for its children, and its ssh only carries a repository. */
 static bool starts_remotely(const char *path)
 {
     const char *slash = strrchr(path, '/'), *name = slash ? slash + 1 : path;
-    return !strcmp(name, "srun") || !strcmp(name, "ssh");
+    return !strcmp(name, "srun") ||
+           (!strcmp(name, "ssh") && !child_environment_find(environ, "GIT_EXEC_PATH"));
 }
 
 bool children_want_library(struct child_program program, struct child_environment *e)

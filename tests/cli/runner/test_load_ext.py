@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import textwrap
@@ -184,6 +185,23 @@ def test_the_file_of_a_native_library_returns_to_the_savepoint(machine):
     kernel.run(LOAD)
     assert "NOT returned" not in kernel.run("%reitos continue")
     assert kernel.run("print(seen)").strip() == "-012345678"
+
+
+@pytest.mark.parametrize("statement, is_named", [("pass", False), ("os.system('true')", True)])
+def test_installation_with_a_space_lacks_only_the_files_of_programs(machine, tmp_path, statement, is_named):
+    installed = tmp_path / "with space"
+    shutil.copytree(BUILD / "python", installed / "python")
+    for path in [*BUILD.glob("reitos*"), *BUILD.glob("libreitos*.so")]:
+        if path.is_file():
+            shutil.copy(path, installed)
+    load = f"import sys; sys.path.insert(0, {str(installed / 'python')!r})\n{LOAD}"
+    kernel = machine.start(REITOS_TEST_SAVE_AT="3", REITOS_TEST_KILL_AT="6")
+    kernel.run(load)
+    assert "with space" in kernel.run(f"{SETUP}\nprint(sys.modules['reitos'].__file__)")
+    kernel.die_in(LOOP.replace("    total +=", f"    {statement}\n    total +="))
+    kernel = machine.start()
+    kernel.run(load)
+    assert ("NOT returned" in kernel.run("%reitos continue")) == is_named
 
 
 @pytest.mark.extended

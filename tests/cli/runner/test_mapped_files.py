@@ -89,7 +89,7 @@ def test_map_that_another_process_shares_is_not_rewound(run, since):
 
 
 def test_map_with_a_locked_byte_is_not_rewound(run):
-    lock = "os.dup2(os.open('buffer', os.O_RDONLY), 20); import fcntl; add(0); fcntl.lockf(20, fcntl.LOCK_SH, 1)"
+    lock = "import fcntl; add(0); fcntl.lockf(os.open('buffer', os.O_RDONLY), fcntl.LOCK_SH, 1)"
     run.write(program(lock, "add(1)", definitions=BUFFER, files={"buffer": "\0" * 4096}))
     run.attempt(rc=KILLED)
     run.finish("restore")
@@ -98,10 +98,23 @@ def test_map_with_a_locked_byte_is_not_rewound(run):
 
 @WAYS
 def test_map_that_is_too_large_is_named_before_and_after_the_kill(run, way):
-    run.write(program("create(65 << 20)", "add(step)", definitions=BUFFER))
+    run.write(program("create(65 << 20)", "add(step); save_if(step == 0, 'early')", definitions=BUFFER))
     assert run.attempt(rc=KILLED).err.count("cannot keep a copy of the memory-mapped file buffer") == 1
     said = run.attempt(way).err
     assert "buffer (too large to keep)" in said and "replaced" not in said
+
+
+@WAYS
+def test_large_map_that_is_only_read_gets_no_notice(run, way):
+    run.write(program("create(65 << 20)", "save_if(step == 0, 'early')", definitions=BUFFER))
+    said = run.attempt(rc=KILLED).err + run.finish(way).err
+    assert "buffer" not in said, said
+
+
+def test_write_to_a_dirty_page_of_a_large_map_is_noticed(run):
+    run.write(program("create(65 << 20)", "step == 3 and add(1)", definitions=BUFFER))
+    run.attempt(rc=KILLED)
+    assert "buffer (too large to keep)" in run.attempt("restore").err
 
 
 @WAYS

@@ -371,14 +371,22 @@ def test_file_that_cannot_be_put_back_is_named_and_the_others_return(run):
     assert "trained\n" in [path.read_text() for path in run.work.glob(".after-savepoint/held*")]
 
 
-@pytest.mark.parametrize("way, set_up, step", [("rebuild", "os.system('./ssh')", "pass"),
-                                               ("restore", "pass", "os.system('./ssh')")])
-def test_what_a_program_does_on_another_host_is_called_unknown(run, way, set_up, step):
+def test_what_a_program_does_on_another_host_is_called_unknown(run):
     shutil.copy("/bin/true", run.work / "ssh")
-    run.write(program(set_up, step))
+    run.write(program("pass", "os.system('./ssh')"))
     run.attempt(rc=KILLED)
-    done = run.attempt(way)
+    done = run.attempt("restore")
     assert "ssh changed" in done.err and "Verified" not in done.err
+
+
+def test_harmless_unobserved_programs_get_no_notice(run):
+    """Git starts this `ssh`, which connects to nothing."""
+    shutil.copy("/bin/true", run.work / "ssh")
+    run.env["GIT_SSH"] = "./ssh"
+    run.write(program("os.system('cp /bin/true tool; chmod u+s tool; ./tool')",
+                      "assert subprocess.call(['git', 'ls-remote', 'mock.invalid:repository']) == 128"))
+    run.attempt(rc=KILLED)
+    run.finish("rebuild")
 
 
 def test_large_file_that_the_set_up_changes_in_place_comes_back(run):

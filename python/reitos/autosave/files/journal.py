@@ -30,6 +30,7 @@ from reitos.state.common import file_prefix, mark
 
 VARIABLE, PRELOAD = "REITOS_WRITES", "LD_PRELOAD"
 LIBRARY = find_library("libreitos-audit.so")
+IS_PRELOADABLE = not re.search("[ :]", LIBRARY)  # these separate the entries of PRELOAD
 POSITION = struct.Struct("qq")  # how far the journal has been read, and by which process
 SETTINGS = struct.Struct("6q2i512s512s")  # with POSITION, struct journal_header
 HEADER_BYTES = POSITION.size + SETTINGS.size
@@ -134,7 +135,7 @@ def add_library(environment: MutableMapping[str, str]) -> None:
         return
     _library = ctypes.PyDLL(LIBRARY)  # first, because it leaves the variable as it loads
     others = environment.get(PRELOAD, "")
-    if LIBRARY not in others and not re.search("[ :]", LIBRARY):
+    if LIBRARY not in others and IS_PRELOADABLE:
         environment[PRELOAD] = f"{others}:{LIBRARY}".lstrip(":")
 
 

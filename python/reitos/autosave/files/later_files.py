@@ -256,8 +256,11 @@ class LaterFiles:
     # ---- native code and child processes ----
 
     def note_unobserved(self, program: str) -> None:
-        """Warns that nothing keeps the results of an earlier attempt from a program that has just started."""
-        if self.gaps.find_first_result_ns():
+        """Warns that nothing keeps the results of an earlier attempt from what a program starts elsewhere.
+
+        The other unobserved programs are mostly tools such as git-lfs and ffmpeg, and get no warning.
+        """
+        if program.endswith(("/srun", "/ssh")) and self.gaps.find_first_result_ns():
             self._show_once(message("program-may-destroy", program=program), program)
 
     def after_change(self, observed: Observed, is_of_crash: bool = False) -> Observed:

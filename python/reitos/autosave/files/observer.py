@@ -57,9 +57,8 @@ class Observer:
     def _load_library(self) -> None:
         """Observes the programs and the native libraries of a process that has started without the library."""
         journal.add_library(os.environ)
-        if journal.LIBRARY not in os.environ.get(journal.PRELOAD, ""):
-            raise OSError(f"{journal.LIBRARY} cannot be preloaded")
-        environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
+        if journal.PRELOAD in os.environ:  # otherwise written_files.py notes each program as unobserved
+            environment.given(journal.PRELOAD, os.environ[journal.PRELOAD])
         _state.lead_changes_to(ctypes.PyDLL(journal.LIBRARY)._handle)
 
     def attach(self, folder: str, claims: str) -> None:

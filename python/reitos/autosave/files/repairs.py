@@ -101,7 +101,6 @@ class Repair:
         self._overwritten: set[str] = set()  # the inodes that have done more than to grow or to move
         self._writers: dict[str, set[int]] = {}  # by path, the processes that write there without appending
         self._kept: list[str] = []
-        self._unobserved: list[str] = []  # programs
         for observed in journal.peek(folder)[0]:
             self._add(observed)
         names = [*(observed.kept for observed in self._observed), *self.before]
@@ -110,8 +109,7 @@ class Repair:
 
     def _add(self, observed: Observed) -> None:
         change, was, kept = observed.change, observed.was, observed.kept
-        if change.kind == events.PROGRAM:
-            self._unobserved.append(change.path)
+        if change.kind == events.PROGRAM:  # most are harmless, and the check at the loop names a changed output
             return
         self.before.setdefault(change.path, was)
         overwrites = change.kind == events.WRITE and not change.keeps
@@ -172,9 +170,7 @@ class Repair:
         notices: list[str] = []
         if lost:
             notices.append(message("set-up-overwrote", paths=list_files(lost)))
-        if self._unobserved:
-            notices.append(message("set-up-program-not-observed", programs=list_files(self._unobserved)))
-        deviations.files_may_differ |= bool(notices)
+            deviations.files_may_differ = True
         if kept := kept_copies.summarize(filter(os.path.lexists, self._kept), NAMES_MAX):
             notices.append(message("set-up-contents-kept", paths=list_files(kept)))
         return notices

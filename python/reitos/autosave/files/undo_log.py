@@ -21,7 +21,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from reitos.autosave.files import databases, events, records
+from reitos.autosave.files import databases, events, file_clock, records
 from reitos.autosave.files.holdings import Holdings
 from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.kept_copies import SUFFIX
@@ -471,17 +471,18 @@ class UndoLog:
         self.before_write(path, 0 if in_place else events.ALL_BYTES)
         self._update(self.before_naming(path), is_held=not in_place)
 
-    def hold_map(self, path: str, started_ns: int) -> bool:
-        """Copies a file that is mapped for writing at the savepoint. Returns False if that is impossible.
+    def hold_map(self, path: str) -> Node | None:
+        """Copies a file that is mapped for writing at the savepoint. Returns its node if that is impossible.
 
-        A write to a page that is dirty already leaves the file's time as it is. So without a copy, a file that
-        has changed since the process started must count as changed again.
+        It may be data that is only read. Its time then shows to an undo that it is unchanged.
         """
         self.hold(path, in_place=True)
         original = self.changes.original_of(path)
-        if original and original.obstacle and original.node.mtime_ns >= started_ns:
+        if not original or not original.obstacle:
+            return None
+        if not file_clock.stamp_next_write(path):
             self._update(self.changes.names[path], obstacle=original.obstacle)
-        return bool(original and not original.obstacle)
+        return original.node
 
     def before_connect(self, path: str) -> bool:
         """SQLite may write whenever it has the database open. Returns whether this opened it, to copy it."""

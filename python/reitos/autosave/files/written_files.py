@@ -53,7 +53,7 @@ from reitos.autosave.files.gaps import Gap, Gaps
 from reitos.autosave.files.holdings import UNLIMITED
 from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
-from reitos.autosave.files.nodes import node_at
+from reitos.autosave.files.nodes import Node, node_at
 from reitos.autosave.files.observer import Observer
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
 from reitos.autosave.files.rewind import Rewind, shown
@@ -140,8 +140,7 @@ class WrittenFiles:
         self._just_changed: set[str] = set()  # an event precedes the call, so they may not be open yet
         self._in_native_call: list[str] = []  # likewise, and a temporary file may replace them at the end
         self._recorded: set[Change] = set()  # opens since the last heartbeat, which all logs have
-        self._unkept_maps: set[str] = set()  # which a notice has named
-        self._started_ns = file_clock.now()
+        self._unkept_maps: dict[str, Node | None] = {}  # as first seen; None once a notice has named one
         self._closes = other_writers.CloseCounter()
         self._heartbeat_is_set = False
         self._expiry_due = 0.0  # monotonic
@@ -383,6 +382,8 @@ class WrittenFiles:
                         self._removed.before(change)
                     self._on_change(change, event, args, caller)
                 self._count_for_series(event, args, caller)
+                if event in STARTING and "fork" not in event and not journal.IS_PRELOADABLE:
+                    self._note_unobserved()
                 if event in ("open", "os.rename") or event in STARTING:
                     self._logs.check_space()
                     self._set_heartbeat()
@@ -735,8 +736,9 @@ class WrittenFiles:
         for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
             log.hold(path, writers.get(path, False))
         for path in self._find_maps() - connected:
-            if not log.hold_map(path, self._started_ns) and path not in self._unkept_maps:
-                self._unkept_maps.add(path)
+            node = log.hold_map(path)
+            if node and self._unkept_maps.setdefault(path, node) not in (node, None):
+                self._unkept_maps[path] = None
                 self._notices.show(message("map-not-kept", path=shown(path)), True)
         for path in connected:
             self._before_connect(log, path)
