@@ -9,8 +9,9 @@
 
 floor_route.py advances the iterators. One that has an optimizer is a trainer, and counts as another object.
 
-What fails to pair or load stays fresh too, and is named. Only a weight or an optimizer fails the way, with a
-Mismatch: a run must never go on from its old position without what it has learned.
+What fails to pair or load stays fresh too, and is named. Only a weight, an optimizer or one of a model's
+or an optimizer's own tensors fails the way, with a Mismatch: a run must never go on from its old position
+without what it has learned.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from typing import Any
 
 from reitos.autosave import NotResumable
 from reitos.autosave.walk import protocols
-from reitos.autosave.walk.arrays import Memories
-from reitos.autosave.walk.graph import ATOMS, Call, Gap, Make, Node, SavedState, children_of, is_made
+from reitos.autosave.walk.arrays import Memories, Storage
+from reitos.autosave.walk.graph import ATOMS, Call, Gap, Node, SavedState, children_of, is_made
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing, Path
 from reitos.autosave.walk.pairs import Attributes, Mismatch, Pair, Refilled
@@ -45,7 +46,6 @@ LEARNERS = "state_dict", "predict", "getrandbits", "random_raw"  # their own __s
 TRAINED = "state_dict forward", "state_dict step", "state_dict update"  # unlike a sampler with a state_dict()
 REPLACED = *LEARNERS, "close"
 DATA = {*ATOMS, list, dict, set, frozenset}
-LEARNED_TAGS = "tensor", "storage", "optimizer"
 
 
 @functools.cache
@@ -80,8 +80,11 @@ def _find_fields(saved: Call, live: object) -> dict[str, Any] | None:
 
 
 def _name_own(paths: list[Path]) -> str:
-    """Lists the paths, except for those within a library's objects, which mean nothing to the user."""
-    names: str = abridged([f"`{path}`" for path in paths if not path.is_in_library])
+    """Lists the paths, except for those within a library's objects, which mean nothing to the user.
+
+    A variable that the loop does not need counts as a library's, but the user knows its name.
+    """
+    names: str = abridged([f"`{path}`" for path in paths if not path.is_in_library or not path.parent])
     return names
 
 
@@ -143,6 +146,7 @@ class FloorLoader(Loader):
         self._left_out = pairing.left_out  # by id(): the saved objects in whose place the fresh ones stay
         self._broken: set[int] = set()  # likewise: those that may be half built
         self._weights = pairing.weights
+        self._owner: object = None  # the innermost live object that is being filled, other than a container
 
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
@@ -209,18 +213,24 @@ class FloorLoader(Loader):
         return None if fresh is None and _stays_fresh(new) else new  # the program makes it on first use
 
     def value(self, saved: Any) -> Any:
-        pair = self._pairing.pairs.get(id(saved))
-        if pair is None and (isinstance(saved, Gap) or id(saved) in self._broken):
-            raise NotResumable(message("floor-lacks-object"))
+        pair, owner = self._pairing.pairs.get(id(saved)), self._owner
+        if pair and not is_a(pair.live, (dict, list)):
+            self._owner = pair.live
         try:
+            if pair is None and (isinstance(saved, Gap) or id(saved) in self._broken):
+                raise NotResumable(message("floor-lacks-object"))
             return super().value(saved)
         except Mismatch:
             raise
         except Exception as error:
-            if isinstance(pair, Imported) or (isinstance(saved, Make) and saved.tag in LEARNED_TAGS):
+            is_learned = id(saved) in self._weights or (is_made(saved, "tensor") and _is(owner, TRAINED))
+            # A native model takes its weights as a whole, and a storage may be that of a weight.
+            if is_learned or isinstance(pair, (Imported, Storage)) or is_made(saved, "optimizer"):
                 raise Mismatch(message("load-raised", error=text_of(error))) from error
             if pair is None:
                 self._broken.add(id(saved))
                 raise
             self._left_out.add(id(saved))
             return pair.live
+        finally:
+            self._owner = owner
