@@ -198,6 +198,57 @@ def test_floor_keeps_the_weights_and_the_steps(cli, name):  # noqa: F811
     assert results(second.out) == run_plainly(cli)
 
 
+EVALUATED = """
+    class Game:
+        def __init__(self):
+            self.emulator = __import__("ctypes").pointer(__import__("ctypes").c_int())
+        def step(self, action):
+            return self.emulator[0], 0, False, {{}}
+        reset = render = step
+    def evaluate(game, turn):
+        for frame in range(3):
+            state, reward, done, info = game.step(0)
+            save_if(turn == 8, "evaluation")
+        print("evaluated", turn)
+    def main():
+        model, SAVED = Model(), {saved}
+        model.games, model.handle = {{"train": Game(), "test": [Game()]}}, None
+        for turn in range(12):
+            state, reward, done, info = model.games["train"].step(0)
+            model.steps += 1
+            save_if(turn == SAVED)
+            if model.steps % 3 == 0:
+                evaluate(model.games["test"][0], turn)
+            kill_if(turn == 10)
+    main()
+    """
+
+
+@pytest.mark.parametrize("saved", [3, None], ids=["later", "first"])
+def test_savepoint_for_the_floor_waits_for_the_end_of_an_evaluation(cli, saved):  # noqa: F811
+    first = kill_training(cli, EVALUATED.format(saved=saved))
+    second = cli(*RUN)
+    assert "evaluated 8" in first.out and second.out == "evaluated 11\n", second.err
+    assert "left out" not in second.err
+    assert "started model.games['train'] in main(), model.games['test'][0] in main() again" in second.err
+
+
+def test_run_on_the_floor_passes_its_validations(cli):  # noqa: F811
+    kill_training(cli, """
+        model = Model()
+        for count in range(16):
+            loss = model.step(0)
+            if model.steps % 4 == 0:
+                for batch in batches():
+                    save_if(model.steps == 12, "b")
+                print("validated", model.steps)
+            kill_if(count == 14, "c")
+        """)
+    cli(*RUN, rc=-signal.SIGKILL)
+    last = cli(*RUN)
+    assert last.out.startswith("step 13\n") and "left out" not in last.err, last.err
+
+
 SETTINGS = """
     def main():
         model, total, rate = Model(), 0, 1

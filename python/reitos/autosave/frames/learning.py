@@ -22,14 +22,21 @@ def _factors(expression: ast.expr) -> set[str]:
             if isinstance(part, ast.expr)}
 
 
-def is_shown_by(loop: ast.stmt) -> bool:
-    assigned = collections.Counter(ast.unparse(node) for node in ast.walk(loop)
-                                   if isinstance(getattr(node, "ctx", None), ast.Store))
+def acts(loop: ast.stmt) -> bool:
+    """Returns whether the loop's own code steps an environment."""
     for node in ast.walk(loop):
         match node:
             case ast.Assign([ast.Tuple(names)], ast.Call(ast.Attribute(attr="step"), [_])):
                 if len(names) in STEP_RESULTS:
                     return True
+    return False
+
+
+def is_shown_by(loop: ast.stmt) -> bool:
+    assigned = collections.Counter(ast.unparse(node) for node in ast.walk(loop)
+                                   if isinstance(getattr(node, "ctx", None), ast.Store))
+    for node in ast.walk(loop):
+        match node:
             case ast.Assign([target], value) | ast.AugAssign(target, _, value):
                 name, factors = ast.unparse(target), _factors(value)
                 descends = bool(factors) and isinstance(getattr(node, "op", None), ast.Sub)
@@ -37,4 +44,4 @@ def is_shown_by(loop: ast.stmt) -> bool:
                     continue
                 if assigned[name] == 1 and (descends or name in factors):  # otherwise each item sets it first
                     return True
-    return False
+    return acts(loop)

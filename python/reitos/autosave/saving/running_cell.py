@@ -417,14 +417,17 @@ class RunningCell:
             self._abandon_search()
         self.pause.explain_delay(self.execution.obstacle)
 
+    def _is_pressing(self) -> bool:
+        """Returns whether the savepoint cannot wait for a better loop."""
+        return self.schedule.is_forced() or self.schedule.parking or self.schedule.is_due_before_limit()
+
     def _choose_lines(self) -> Lines | None:
         """Returns the lines whose enclosing loops are to take the savepoint, or None if any loop may.
 
         A loop that only starts during the search is usually a short one beside the work. Its passes are few, so
         the witness has little to compare, and a library may be in the middle of a request or a drawing.
         """
-        is_pressing = self.schedule.is_forced() or self.schedule.parking or self.schedule.is_due_before_limit()
-        if is_pressing or self._may_retry_sites():
+        if self._is_pressing() or self._may_retry_sites():
             return None
         is_training = time.monotonic() - self._stepped_at < STEP_RECENT_S
         return self.rebuilding.step_lines if is_training else read_lines()
@@ -534,6 +537,9 @@ class RunningCell:
         frame = levels[-1].frame
         if self.ranks and not self.ranks.may_meet():
             self._pass_without_ranks(self.ranks, frame)
+            return
+        if not self._is_pressing() and self.rebuilding.is_beside_step(levels):
+            self._boundaries.skip(frame)
             return
         where = f"in the loop on line {frame.f_lineno}"
         try:

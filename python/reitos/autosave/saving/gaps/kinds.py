@@ -25,15 +25,19 @@ import os
 import pathlib
 import re
 from collections.abc import Iterator
+from typing import Any
 
 from reitos.autosave.checking.reach import episodes
+from reitos.autosave.checking.reach.obstacles import LOOPS
 from reitos.autosave.files import events
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.walk.pairs import Key
 from reitos.scratch.session import children_of
 from reitos.state.common import descriptor_origins, native_files
 from reitos.state.common.ignored_paths import is_incidental
-from reitos.state.common.reflection import lookup
+from reitos.state.common.reflection import is_a, lookup
+from reitos.state.common.restored import counted
 from reitos.state.objects import attributes, findings
 from reitos.state.objects.findings import Gap, Kind
 from reitos.wording.messages import message
@@ -76,6 +80,33 @@ def classify(gap: Gap, mentioned: set[str], commands: set[str]) -> Kind:
         methods |= commands
     takes_data = any(lookup(type(used), name) or name in attributes.instance_dict(used) for name in methods)
     return Kind.RESULTS if takes_data and not callable(used) else Kind.RENEWABLE
+
+
+def _find_step(holder: Any, part: object) -> str:
+    """Returns the attribute or the item of `holder` that `part` is, as in ".env" or "[2]", or else ""."""
+    if type(holder) in (list, tuple, dict):
+        items = holder.items() if type(holder) is dict else enumerate(holder)
+        return next((str(Key(key)) for key, value in items if value is part), "")
+    return next((f".{name}" for name, value in attributes.snapshot(holder).items() if value is part), "")
+
+
+def name_feeder(gap: Gap, labels: dict[int, str], namespace: dict[str, object]) -> str:
+    """Returns the path of what starts again because of a gap, as in "model.env" or "agent.env in main()".
+
+    That is the outermost environment or iterable on the gap's trail. The objects around it keep their state.
+    """
+    variables = {id(value): name for name, value in reversed(namespace.items()) if counted(name)}
+    name, path, holder = "", "", None
+    for part in gap.trail:
+        if id(part) in variables or name in ("", LOOPS):
+            name, path, holder = variables.get(id(part)) or labels.get(id(part)) or "", "", part
+        elif step := _find_step(holder, part):  # the trail also has the objects that only the encoder makes
+            path, holder = path + step, part
+        is_iterable = lookup(type(part), "__iter__") and not is_a(part, (list, tuple, dict))
+        if is_iterable or episodes.is_environment(part):
+            break
+    variable, word, function = name.partition(" in ")
+    return variable + path + word + function
 
 
 # ---- what the operating system shows ----

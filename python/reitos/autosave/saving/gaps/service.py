@@ -66,6 +66,7 @@ class Rebuilding:
     def __init__(self, context: CellContext, forget_image: Callable[[], None]) -> None:
         self._code = context.code
         self._execution = context.execution
+        self._namespace = context.namespace
         self._schedule = context.schedule
         self._forget_image = forget_image  # makes the next save encode all variables
         self.is_possible = context.host.is_script and ways.is_allowed(REBUILD)
@@ -141,7 +142,22 @@ class Rebuilding:
 
         The witness cannot tell yet, because it only follows a savepoint.
         """
-        return self._trains(*_list_loops(levels)[-1])
+        from reitos.autosave.frames import learning
+        level, loop = _list_loops(levels)[-1]
+        # Until an optimizer steps, any loop that acts seems to train. Below another one, it is an evaluation.
+        if not self.step_lines and learning.acts(loop):
+            return not any(learning.acts(outer) for _, outer in _list_loops(levels[:-1]))
+        return self._trains(level, loop)
+
+    def is_beside_step(self, levels: list[Level]) -> bool:
+        """Returns whether a run that expects the floor is in an inner loop of its training that does not train.
+
+        The floor may not come back to such a loop, and would then leave out the rest of an evaluation.
+        """
+        gaps = self._execution.gaps
+        if not (ways.is_floor(self.reason) or (gaps and gaps.feeders)) or self.trains(levels):
+            return False
+        return any(self._trains(*each) for each in _list_loops(levels)[:-1])
 
     def is_in_training(self, levels: list[Level], below_line: int = 0) -> bool:
         """Returns whether any running loop trains, as that of the epochs around a validation does.
@@ -273,7 +289,7 @@ class Rebuilding:
             if kind is Kind.RESULTS:
                 losses.append(f"{label} ({name})")
             elif kind is Kind.FEEDER or self._lacks_workers(gap):
-                feeders.append(label)
+                feeders.append(kinds.name_feeder(gap, reached.labels, self._namespace) or label)
         if feeders and not self.trains(needs.levels):
             return None
         losses += kinds.list_fed_programs()
