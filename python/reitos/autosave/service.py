@@ -323,6 +323,7 @@ class Autosaver:
 
     def fail(self) -> NoReturn:
         assert self.failure is not None
+        self._recovery.report_untold()
         is_batch = BATCH in self._request_part("metadata")
         raise UsageError(render(self.failure, messages.BATCH if is_batch else messages.CELL))
 
@@ -702,7 +703,8 @@ class Autosaver:
         if self._host.is_script:
             return False
         from reitos.autosave.continuing.rebuild import notebook_way
-        why = notebook_way.find_reason(autosave, BATCH in self._request_part("metadata"))
+        why = notebook_way.find_reason(autosave, cell, BATCH in self._request_part("metadata"),
+                                       self._command.version)
         # A run that has failed in this process has its own cause, unless an earlier way was blamed for that.
         if self.savepoints.live_key != cell.execution.key or notebook_way.list_failures(autosave):
             self._on_error = functools.partial(notebook_way.review_error, cell)

@@ -243,6 +243,7 @@ TEXTS = {
     "entries-converted": "Its saved tensors are converted as the edited line converts new ones.",
     "entries-kept": "The list {name} keeps the entries that the old code has appended.",
     "environment-overridden": "The notebook's settings override new values of these environment variables: {names}.",
+    "every-way-failed": "every way has failed: {why}. Once the cause is removed, `%reitos continue {version}` tries again",
     "excluded-from-saving": "Excluded from saving: {names}",
     "expression-not-reenterable": "the expression on line {line} cannot be re-entered",
     "extension-bad-name": "{variable} is too long, or only dots; choose a name such as lora-run",

@@ -250,6 +250,31 @@ def test_floor_follows_a_load_that_has_failed(nb):
     assert_learned(nb, nb.run("%reitos continue"))
 
 
+def test_notice_names_the_environment_and_not_its_holder(nb):
+    nb.run("import things, types\nweights, agent = [0.0], types.SimpleNamespace(games=[things.Game()])")
+    nb.calm(compared=False)
+    nb.run_until_killed(LEARNING.format("agent.games[0].step()"))
+    assert "has started agent.games[0] again" in nb.shown(nb.run("%reitos continue"))
+
+
+def test_savepoint_without_a_way_is_not_offered_and_losses_are_named(nb):
+    nb.run("import things\nrandom.seed(1); weights, preview = [0.0], things.Table('a')")
+    nb.calm(compared=False)
+    loop = LEARNING.format("link").replace("\n", "\n    ")
+    nb.run_until_killed("print('setting up'); link = socket.socket()\n"
+                        f"if not os.path.exists('cue-kill') or os.path.exists('.cache/fixed'):\n    {loop}")
+    assert "Not restored: preview" in nb.shown(nb.run("%reitos continue", "error"))
+    assert "setting up" in nb.run("%reitos continue", "error").text
+    assert "It cannot continue from its savepoint" in nb.run("%reitos status").text
+    refused = nb.run("%reitos continue", "error")
+    assert "every way has failed" in refused.reply["evalue"] and "setting up" not in refused.text
+    nb.run("os.makedirs('.cache/fixed')")
+    retry = re.search("`(%reitos continue .*?)`", refused.reply["evalue"])[1]
+    assert "Continue again" in nb.run(retry, "error").reply["evalue"]  # only the floor can leave `preview` out
+    assert "`preview` was not loaded" in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("epoch, i") == "(1, 3)"
+
+
 def test_cells_that_shared_a_lost_save_run_again(nb):
     timers = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
     nb.run(f"{timers}\n__import__('autosave_cues').misjudge_long_cells()\n"

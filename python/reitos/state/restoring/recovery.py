@@ -110,6 +110,7 @@ class Recovery:
             self.slept = self._cause = None
         self.restored: Any = None
         self._notice = ""
+        self._untold: list[str] = []  # the missing variables that a withdrawn notice had
         self._image: list[int] | None = None  # descriptors of the image and of its packs
         self._looked: list[str] | None = None  # variables that the image's save compared; None for all
         self._last_coalesced = 0  # the last cell with a log entry, if the image lacks its results
@@ -434,6 +435,13 @@ class Recovery:
         pending[:] = [notice for notice in pending if notice[0] != self._notice]
         if len(pending) < count:
             secret_values.repeat_notes()  # variables that stay in place are not loaded again
+        self._untold = list(self.restored.missing()) if self.restored and len(pending) < count else []
+
+    def report_untold(self) -> None:
+        """Names the missing variables of a withdrawn notice. Call it if the state stays after all."""
+        if names := self._untold:
+            text = message("not-in-savepoint", names=abridged(names))
+            self._notices.show(losses.note(text, losses.LOST, names), True)
 
     def _load(self) -> Any:
         from reitos.state.objects import native_types

@@ -238,4 +238,6 @@ class CellRebuild:
         is_own_error = error is not None and not isinstance(error, RebuildFailed)
         if not isinstance(error, KeyboardInterrupt) and not (is_own_error and self._autosave.gaps):
             notebook_way.note_failure(self._cell, self._why)
+            if not notebook_way.list_ways(self._autosave, notebook_way.list_failures(self._autosave)).ways:
+                self._cell.protection.on_failed_continuation(self._why)
         return losses.join([reason_of(self._error), notebook_way.describe_ways_out(self._autosave)], ". ")

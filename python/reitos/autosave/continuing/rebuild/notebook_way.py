@@ -1,8 +1,9 @@
 """Asks the ladder how a notebook's cell continues, and remembers which ways have failed for its savepoint.
 
 Each failure, and the *advice* to rebuild a run that has differed, is stored like a verdict under a name of its
-own, so that it outlasts the process. If all ways have failed, a batch starts the cell again. A user who asks
-again gets the first way again, because the cause may be gone.
+own, so that it outlasts the process. If all ways have failed, a batch starts the cell again. If the last one
+did not load, the savepoint is no longer offered, and only a command with its number tries the ways again,
+because the cause may be gone. After an exception of the run itself, any command takes the first way again.
 """
 
 from __future__ import annotations
@@ -71,13 +72,22 @@ def review_error(cell: RunningCell, error: BaseException | None) -> None:
         note_failure(cell, message("rebuilt-run-raised", error=text_of(error)))
 
 
-def find_reason(autosave: Autosave, is_batch: bool) -> str:
-    """Returns why to rebuild the savepoint, or an empty string to restore it. Raises NotResumable."""
+def find_reason(autosave: Autosave, cell: RunningCell, is_batch: bool, number: str | None) -> str:
+    """Returns why to rebuild the savepoint, or an empty string to restore it. Raises NotResumable.
+
+    `number` is that of the savepoint, if the user has given it.
+    """
     if autosave.inexact and ways.is_allowed(RESTORE):
         return ""
     found = list_ways(autosave, list_failures(autosave), is_batch)
     if not found.ways and is_batch:
         raise NotResumable(message("no-way-left", why=found.why))
+    if not found.ways and autosave.find_failure():
+        if not number:
+            raise NotResumable(message("every-way-failed", why=found.why, version=autosave.version))
+        with cell.files.unobserved():
+            for way in ladder.RUNGS:
+                verdict.stored.remove(f"{key_of(autosave.name)}-{autosave.version}-{way}")
     return (found if found.ways else list_ways(autosave, {})).rebuilds_because
 
 
