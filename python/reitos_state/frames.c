@@ -168,8 +168,8 @@ static int on_return(PyObject *watcher, PyFrameObject *frame, PyObject *offsets,
 {
     Py_INCREF(offsets);
     int result = PyDict_DelItem(watcher, (PyObject *)frame);
-    if (result == 0 && value)
-        result = notify_at(watcher, "on_return", frame, offsets, -1);
+    if (result == 0)
+        result = notify_at(watcher, "on_return", frame, offsets, value ? -1 : -2);
     Py_DECREF(offsets);
     return result;
 }

@@ -19,6 +19,7 @@
  *     on_call(frame) is called when top-level code starts, or a function that a watched frame
  *     calls. A frame that returns is removed from the dict.
  *     If its offsets include -1, on_return(frame) is then called, unless an exception has ended it.
+ *     For that case, they must include -2.
  *     Exceptions propagate to the traced code.
  * count_traced_events()
  *     How many lines, calls and returns all such trace functions have seen, in any frame.

@@ -50,6 +50,20 @@ def pause_now():
     save_now()
 
 
+def stop_now(how):
+    """Stops a script at its next boundary, with "SIGTERM" or a "pause". It has time for all further steps."""
+    from reitos.autosave.saving.status import record_file  # earlier releases import this file too
+    from reitos.state.common.timers import timers
+    timers.set(further_steps_s=600)
+    with service._active.files.unobserved():
+        if how == "pause":
+            folder = f"{service._active.files.data}/{record_file.FOLDER}"
+            record_file.send_request(f"{folder}/{service._active.files.lineage}", os.urandom(8).hex())
+        else:
+            kernel.keeper.request_stop()
+    _await_search()
+
+
 def kill_now():
     wait_until_durable()
     os.kill(os.getpid(), signal.SIGKILL)
@@ -96,14 +110,18 @@ def _backdated():
 
 
 def hold_if(condition, name="hold"):
+    if condition and first_time(name):
+        _await_search()
+
+
+def _await_search():
     """Waits, outside any loop that could be saved, for an interrupt or until the next boundary is watched."""
     def is_watched():
         time.sleep(0.01)
         return sys.gettrace() is service._active._boundaries._watcher  # a witness has another
 
-    if condition and first_time(name):
-        list(iter(is_watched, True))
-        [vars(offsets).update(ready_at=0) for offsets in sys.gettrace().values()]  # `for` would be a boundary
+    list(iter(is_watched, True))
+    [vars(offsets).update(ready_at=0) for offsets in sys.gettrace().values()]  # `for` would be a boundary
 
 
 def misjudge_long_cells():

@@ -28,11 +28,17 @@ def await_status(data, condition=bool, **fields):
     return wait_until(find, f"a status with {fields}", scaled(300), lambda: str(read_all(data)))
 
 
-def pause(status):
-    """Returns the final answer."""
+def request_pause(status):
+    """Returns the request's token."""
     token = os.urandom(8).hex()
     with status["path"].open("r+b") as file:
         os.pwrite(file.fileno(), token.encode(), REQUEST_OFFSET)
+    return token
+
+
+def pause(status):
+    """Returns the final answer."""
+    token = request_pause(status)
 
     def is_answered(record):
         answer = record["pause"]

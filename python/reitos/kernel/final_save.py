@@ -182,8 +182,8 @@ class FinalSave:
                 until = now + ITERATION_S  # which also bridges the gap between two loops
 
     async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None]) -> None:
-        """Returns only if there is none. The process exits at the savepoint, so that no work is done twice
-        and no `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
+        """Returns only if there is none. The process exits at the savepoint, or a few steps later, so that no
+        `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
         def exit_when_sent() -> None:
             sender.wait(deadline)
             self.cell_stopped.emit()
@@ -191,6 +191,8 @@ class FinalSave:
 
         sender.write_deferred()  # the store's process may be killed before another savepoint is complete
         self._autosave.savepoints.files.stopping = self._saver.streaming.is_final = True
+        if running := self._autosave.running:
+            running.further_steps.allow(deadline)
         cell = self._autosave.request_final_save(exit_when_sent)
         if cell is not None and cell.is_in_loop():  # if it is paused, its neighbour may be stopping too
             await _wait_until(lambda: not (self._cells.busy and gate.released() and gate.allocated_bytes()),

@@ -62,6 +62,7 @@ for step in range(6000):
     print("step", step, total, flush=True)
     time.sleep(0 if os.path.exists(".cache/.go") else 0.1)
 '''
+FURTHER_STEPS = 8  # at most, after the savepoint of a stop; the next allocation repeats them
 PREEMPTION = '''
 PreemptType=preempt/partition_prio
 PreemptMode=CANCEL
@@ -142,8 +143,9 @@ class Counting:
         lines = self.read(name).splitlines()
         print(*(line for line in lines if not line.startswith("step")), sep="\n")
         totals = itertools.accumulate(step * step for step in range(6000))
-        assert [line for line in lines if line.startswith("step")] == [
-            f"step {step} {total}" for step, total in enumerate(totals)]
+        printed = [line for line in lines if line.startswith("step")]
+        assert list(dict.fromkeys(printed)) == [f"step {step} {total}" for step, total in enumerate(totals)]
+        assert len(printed) <= 6000 + FURTHER_STEPS * notices.count("reitos: Continuing")
         assert find_notices(lines) == notices
 
 

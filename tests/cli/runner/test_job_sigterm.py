@@ -1,6 +1,7 @@
 """SIGTERM to every process of a job takes a savepoint, and a loader's workers still end when they should."""
 
 import os
+import re
 import signal
 import subprocess
 
@@ -72,7 +73,9 @@ def test_savepoint_with_loader_workers(method):
         rest, said = job.communicate(timeout=DEADLINE)
         assert job.returncode == -signal.SIGTERM and "The same command continues" in said, said
         (cli.work / "end").touch()
-        assert int(cli(*command).out) == 2 + len(rest.split())
+        first = int(cli(*command).out)
+        assert first == int(re.search(r"step[= ](\d+)", said)[1]) + 1
+        assert str(first) in rest.split()  # the workers have served the further steps too
     finally:
         cli.close()
 

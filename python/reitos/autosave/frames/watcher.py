@@ -10,7 +10,7 @@ starts there. The callbacks run in the traced thread, and an exception from one 
 | Callback           | When it is called                                                                   |
 | on_boundary(frame) | A frame reaches one of its Offsets, and their `ready_at` has passed.                |
 | on_frame(frame)    | Top-level code starts, or a function that a watched frame calls. It may add frames. |
-| on_exit()          | A frame reaches one of its `exits`, or returns with RETURN among its Offsets.       |
+| on_exit()          | A frame reaches one of its `exits`, or ends with RETURN or RAISE among its Offsets. |
 
 A frame is forgotten when it returns. Tracing slows the thread down, so it lasts only from start() to stop().
 """
@@ -28,6 +28,7 @@ from reitos import _state
 from reitos.patches.patching import Patch
 
 RETURN = -1  # as an offset: the frame returns
+RAISE = -2  # likewise: an exception ends it
 
 Exits = dict[types.FrameType, set[int]]  # offsets at which a frame stops, although they are no boundaries
 

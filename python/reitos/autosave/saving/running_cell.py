@@ -17,6 +17,7 @@ The normal path:
 
 A cell that waits for a `!command` uses save_in_call() instead, and one that moves to a GPU job save_before().
 A pause (pause.py) and an interrupt (interruption.py) make a savepoint due, and raise their exception after it.
+A process that ends at a savepoint may first record a few more steps (further_steps.py).
 A run that is offloaded waits at a boundary (parking.py).
 
 The cell owns the parts that these files define, and calls them at each step.
@@ -62,6 +63,7 @@ from reitos.autosave.records.savepoint import SavedCell
 from reitos.autosave.frames.context import Activity, CellContext
 from reitos.autosave.saving.divergence import Divergence
 from reitos.autosave.saving.gaps.service import Rebuilding
+from reitos.autosave.saving.stopping.further_steps import FurtherSteps
 from reitos.autosave.saving.stopping.interruption import Interruption
 from reitos.autosave.saving.stopping.parking import Parking, PauseDelay
 from reitos.autosave.saving.stopping.pause import Pause
@@ -196,6 +198,7 @@ class RunningCell:
                                      lambda: self.resumption is not None, self.poll)
         self.witness = Witnessing(context, saver)
         self.pause.reached.subscribe(self.witness.mark_final)
+        self.further_steps = FurtherSteps(context, self.witness)
         self.divergence = Divergence(context, self.witness.training)
 
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
@@ -622,10 +625,15 @@ class RunningCell:
         self.interruption.before_save()
         self.divergence.before_savepoint()
         self.witness.approach(levels)
+        self.further_steps.approach()
         self.execution.note_training(levels, self.rebuilding.is_in_training, self.notices.log)
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save_at_loop(frames, levels, where)
         self.pause.after_save(where, is_resumable)
+        if self.further_steps.exit:
+            self._take_further_steps(levels)
+            return
+        self.further_steps.is_planned = False
         self._saver.status_changed.emit()  # the status includes the cost of the save
         if self.pause.error is not None:
             if self._boundaries.prepare_to_raise(levels):
@@ -635,8 +643,15 @@ class RunningCell:
         if is_in_call and site_of(levels) in self.obstacles.by_site:
             self.schedule.allow_retry()  # the obstacle may end with this call
         self._leave_boundary(levels[-1].frame)
-        if is_resumable:
-            self.witness.after_savepoint(levels, is_final=self.interruption.is_waiting)
+        if is_resumable and not self.interruption.is_waiting:
+            self.witness.after_savepoint(levels)
+
+    def _take_further_steps(self, levels: list[Level]) -> None:
+        """Lets the loop go on without any savepoint. Another stop waits for its end, as it does for a save."""
+        self._is_closed = self._activity.is_saving = True
+        self._boundaries.stop()
+        self.interruption.close()
+        self.further_steps.start(levels)
 
     def _save_at_loop(self, frames: Position, levels: list[Level], where: str) -> bool:
         """Saves, and does so again with gaps if that helps."""
@@ -868,6 +883,8 @@ class RunningCell:
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
             self.witness.on_savepoint()
+            if self.further_steps.exit:
+                return True
             self._review_interval(frames, was_writing)
             if code_of(where) != "place-before-line":  # that one only serves to move the cell
                 self.rehearsals.on_savepoint(frames, found.kinds, list(self._missing()))
@@ -879,6 +896,8 @@ class RunningCell:
     def _capture_progress(self, frames: Position, where: str) -> SavedCell:
         """Returns what continuation.py needs besides the variables."""
         from reitos.autosave.clocks import moments
+        written = self.execution.capture_files()
+        written.final &= not self.further_steps.is_planned
         return SavedCell(
             frames=frames,
             where=str(where),
@@ -891,7 +910,7 @@ class RunningCell:
             witnessed=self.witness.is_expected(),
             work=self.execution.work.capture(),
             workers=self.rebuilding.capture_workers(),
-            written=self.execution.capture_files())
+            written=written)
 
     def _choose_variables_to_compare(self, is_preempted: bool) -> None:
         """Makes the save check what the cell's code can reach, or everything if the cell is about to stop."""
@@ -919,10 +938,13 @@ class RunningCell:
                 is_complete = self.ranks.part(record.resumable)
         finally:
             self.durability.after_save(record, started, is_complete)
+        if record.resumable and (self.schedule.urgent or self.schedule.may_stop_cell()):
+            self.witness.mark_final()
         if self._exit is not None and (record.resumable or not self.is_in_loop()):
             self.preemption.confirm_return()
-            self._exit()
-        self._activity.is_saving = False
+            self.further_steps.is_planned &= record.resumable
+            self.further_steps.exit_after(self._exit)
+        self._activity.is_saving = self.further_steps.exit is not None
 
     def _plan_next_save(self, started: float, is_resumable: bool) -> None:
         """Gives the schedule the cost of the save that has just ended, and starts the next interval."""

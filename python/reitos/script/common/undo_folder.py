@@ -19,7 +19,7 @@ from reitos.script.common.run_file import RunFile
 SUFFIX = ".undo.resume.d"  # its ending keeps the folder out of the undo and the mirror
 
 
-def _path_of(file: RunFile) -> str:
+def path_of(file: RunFile) -> str:
     return file.path.removesuffix(".resume") + SUFFIX
 
 
@@ -32,7 +32,7 @@ def _may_change_nodes(keeper: Keeper, file: RunFile) -> bool:
 
 def choose(keeper: Keeper, file: RunFile, goes_back: bool) -> None:
     """Decides where the run's undo logs are. Call it before any of them is read."""
-    folder = _path_of(file)
+    folder = path_of(file)
     if file.earlier:
         if os.path.isdir(folder):
             keeper.files.keep_logs_in(folder)
@@ -52,4 +52,4 @@ def choose(keeper: Keeper, file: RunFile, goes_back: bool) -> None:
 def remove_if_unused(file: RunFile) -> None:
     """Removes the logs of a run whose run file is gone. The next run removes whatever remains."""
     if not os.path.exists(file.path):
-        shutil.rmtree(_path_of(file), ignore_errors=True)
+        shutil.rmtree(path_of(file), ignore_errors=True)

@@ -120,10 +120,10 @@ class Ending:
             report(message("result-not-mirrored", why=text_of(error)))
 
     def secure_savepoint(self, ranks: RankProcess | None, is_quiet: bool) -> None:
-        """Waits for the last savepoint, and says where the command continues unless `is_quiet`."""
+        """Waits for the last savepoint, once, and says where the command continues unless `is_quiet`."""
         keeper = self._keeper
         execution = keeper.execution
-        if execution is None or not execution.last_name:
+        if execution is None or not execution.last_name or self._overdue_notice is not None:
             return
         self._overdue_notice = message("stop-while-storing")
         keeper.flush(HANDOVER_S)

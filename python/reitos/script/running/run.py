@@ -517,6 +517,8 @@ class Run:
                 self._time_limit.follow(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
+            cell.further_steps.has_shared_logs = os.path.isdir(undo_folder.path_of(self._file))
+            cell.further_steps.securing.subscribe(self.secure_savepoint)
             cell.witness.differed.subscribe(self._on_difference)
         self.has_continued = found is not None
         with keeper.files.unobserved():
@@ -857,7 +859,7 @@ class Run:
         self._ending.await_store()
 
     def _die_of_sigterm(self) -> None:
-        """At the last savepoint, or from the timer's thread if the script reaches none."""
+        """At the last savepoint or after its further steps, or from the timer's thread if there is none."""
         try:
             self.status.end("interrupted")
             if self._ranks:

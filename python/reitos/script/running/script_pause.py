@@ -5,8 +5,9 @@ The normal path:
 1. The timer's thread takes the request. A script that waits for its ranks forwards it to one of them. A rank
    opens a round, and any other script makes a savepoint due.
 2. At that savepoint, the main thread waits until it is durable. Ranks then vote.
-3. The process says how to continue, ends its callers (callers.py) and exits. No `finally` block, exit handler
-   or trap of a shell runs, because it might remove what the run needs to continue.
+3. The process says how to continue, and may take further steps (further_steps.py). It then ends its callers
+   (callers.py) and exits. No `finally` block, exit handler or trap of a shell runs, because it might remove
+   what the run needs to continue.
 
 Any failure before step 3 refuses the request, and the loop goes on.
 """
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import math
 import os
 import signal
 import sys
@@ -52,7 +54,8 @@ def _find_lasting_obstacle(cell: RunningCell) -> str | None:
 
 def _kill_workers() -> None:
     """Kills the processes of pools and loaders, which would otherwise wait for this one for ever."""
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # PyTorch's handler raises an error when a worker dies
+    with contextlib.suppress(ValueError):  # in another thread, while the main one waits
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # PyTorch's handler raises an error when a worker dies
     if module := sys.modules.get("multiprocessing.process"):
         for worker in module.active_children():
             with contextlib.suppress(ProcessLookupError):
@@ -136,6 +139,7 @@ class ScriptPause(PauseAnswer):
         if self._run.ranks:
             self._run.ranks.request_pause()
         else:
+            cell.further_steps.allow(math.inf)
             super()._ask(cell)
 
     def _follow(self, cell: RunningCell) -> None:
@@ -187,7 +191,8 @@ class ScriptPause(PauseAnswer):
         if obstacle:
             cell.pause.refuse(obstacle)
         else:
-            self._stop()
+            self._announce()
+            cell.further_steps.exit_after(self._stop)
 
     def _on_savepoint_of_rank(self, cell: RunningCell) -> None:
         ranks = self._run.ranks
@@ -203,6 +208,7 @@ class ScriptPause(PauseAnswer):
         if refusal := _count_votes(votes):
             self.refuse(refusal)
         elif any(each["is_wanted"] for each in votes):
+            self._announce()
             self._stop()
 
     # ---- step 3 ----
@@ -219,14 +225,16 @@ class ScriptPause(PauseAnswer):
             found[:0] = callers.of_srun(self._launch)
         return found
 
-    def _stop(self) -> NoReturn:
-        """Ends the process in any case, because the other ranks do."""
+    def _announce(self) -> None:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a spawned rank gets it when its parent exits
+        ctypes.CDLL(None).fflush(None)
+        report(message("run-paused"))
+
+    def _stop(self) -> NoReturn:
+        """Ends the process in any case, because the other ranks do. After further steps, for any thread."""
         waiting = self._find_callers()
         try:
             self._run.status.end("paused")
-            ctypes.CDLL(None).fflush(None)
-            report(message("run-paused"))
             self._await_ranks("reported")
             self._run.secure_savepoint()
             self._await_ranks("secured")  # this rank's helper may be the one that mirrors for all

@@ -44,6 +44,9 @@ class Timers:
     interrupt_wait_s: float = 3  # for the end of the iteration
     interrupt_repeat_s: float = 0.1  # a signal that follows this soon is the same one, which a parent forwards
 
+    # The steps after the savepoint of a pause or of SIGTERM (autosave/saving/stopping/further_steps.py).
+    further_steps_s: float = 3  # into which they should fit; one that overruns is cut off after twice as long
+
     # How long a whole save may have waited when each kind of wait gives up (common/waiting.py).
     busy_thread_s: float = 5  # for libraries' threads to become idle (objects/service_threads.py)
     flush_s: float = 10  # for queued events and callbacks

@@ -99,7 +99,8 @@ class Sockets:
         return places
 
     @functools.cached_property
-    def _pooled(self) -> set[int]:
+    def pooled(self) -> set[int]:
+        """The idle connections of HTTP pools, which open new ones on demand."""
         return http_pools.idle_descriptors()
 
     def examine(self, fd: int) -> OpenSocket | None:
@@ -119,7 +120,7 @@ class Sockets:
             if is_network and connection.type == socket.SOCK_STREAM and _has_ended(connection):
                 return None
             if theirs:
-                is_claimed = self._leads_to_helper(connection) or fd in self._pooled
+                is_claimed = self._leads_to_helper(connection) or fd in self.pooled
                 return None if is_claimed else OpenSocket(f"a connection to {theirs}", False)
             if _place_of(connection) in ("", "0"):  # it is unused, or one of a pair
                 return None

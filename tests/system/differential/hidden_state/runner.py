@@ -1,4 +1,4 @@
-"""Runs a program in plain Python, and on REITOS, where it is killed and continued."""
+"""Runs a program in plain Python, and on REITOS, where it is killed or stopped, and continued."""
 
 import contextlib
 import functools
@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +24,8 @@ from hidden_state.oracle import Attempts, Outcome, Traced
 
 LIBRARY = Path(__file__).with_name("library")
 RUN = "run", "train.py", "--resume"
+KILL = "kill"
+EXIT_CODES = {KILL: -signal.SIGKILL, "SIGTERM": -signal.SIGTERM, "pause": 75}  # by the way of stopping
 
 
 class Result(NamedTuple):
@@ -83,26 +86,31 @@ class Runner(contextlib.ExitStack):
         notices = [*(each.text for each in kernel.notices), *(text for _, text in kernel.verifications)]
         return Attempts(first, second, codes), "\n".join([*notices, output.error])
 
-    def _run_script(self, program, way):
+    def _run_script(self, program, way, stop):
         """Returns the attempts, of which the codes are only those of the last result, and the notices."""
         with contextlib.closing(Cli()) as cli:
             libraries = install_cues(cli.home)
             shutil.copytree(LIBRARY, libraries, dirs_exist_ok=True)
-            cli.env.update(self._env, PYTHONPATH=libraries, REITOS_CONTINUE=way)
+            cli.env.update(self._env, PYTHONPATH=libraries, REITOS_CONTINUE=way, REITOS_STOP_TIMEOUT="3600")
             (cli.work / "train.py").write_text("".join(program.cells()))
-            with self._traced(**program.cues()) as first:
-                cli(*RUN, rc=-signal.SIGKILL)
+            cues = program.cues()
+            if stop != KILL:  # it takes the savepoint, and only its further steps follow
+                cues.update(stop=stop, kill=None)
+            with self._traced(**cues) as first:
+                cli(*RUN, rc=EXIT_CODES[stop])
             with self._traced() as second:
                 _, notices = cli.start(*RUN).communicate(timeout=TIMEOUT_S)
             results = [status["verification"] for status in run_status.read_all(cli.data)]
         assert Output.of_script("", notices, "").way == way, notices
         return Attempts(first, second, [result["code"] for result in results if result]), notices
 
-    def run(self, program, way=RESTORE):
-        """A program that is rebuilt always runs as a script."""
+    def run(self, program, way=RESTORE, stop=KILL):
+        """A program that is rebuilt, or stopped in an orderly way, always runs as a script."""
+        if stop != KILL and program.hidden == "helper process":  # it would prevent further steps
+            program = replace(program, hidden="native counter")
         plain = self.run_plain(program)
-        if program.is_script or way == REBUILD:
-            attempts, notices = self._run_script(program, way)
+        if program.is_script or way == REBUILD or stop != KILL:
+            attempts, notices = self._run_script(program, way, stop)
         else:
             attempts, notices = self._run_cells(program)
         outcome, reason = oracle.judge(program, plain, attempts)

@@ -19,7 +19,7 @@ from reitos.autosave.checking.witness.places import Route
 from reitos.autosave.frames import call_stack
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import CellCode
-from reitos.autosave.frames.watcher import Offsets, Watcher
+from reitos.autosave.frames.watcher import Exits, Offsets, Watcher
 from reitos.state.common.host import Host
 from reitos.state.frames import comprehensions, frame_reader
 
@@ -64,6 +64,12 @@ class Follower:
                 self._watcher[level.comprehension] = Followed(())
         self._watcher.start()
         return True
+
+    def watch_exits(self, exits: Exits, on_exit: Callable[[], None]) -> None:
+        """Has on_exit() called at these places of running frames, until the next start() or stop()."""
+        self._watcher.exits, self._watcher.on_exit = exits, on_exit
+        for frame, offsets in exits.items():
+            self._watcher[frame].update(offsets)
 
     def drop(self, route: Route) -> None:
         """Stops following one loop."""

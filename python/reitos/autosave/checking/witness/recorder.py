@@ -9,6 +9,8 @@ The normal path:
    them to pass twice has its second pass recorded, which is known by its position.
 4. Each step is appended to a file beside the savepoint's undo log, and some are sent to a mirrored store.
 
+A process that is about to end records only step 2; see end_with().
+
 The search for the next savepoint calls suspend(), which ends step 2. Recording is put off while its processor
 time exceeds a share of the run's. An error ends the witness and is logged; it never reaches the program.
 """
@@ -86,6 +88,9 @@ class Recorder:
         self._due_at = 0.0  # in seconds since the savepoint, like the next
         self._send_at: float = SEND_FIRST_S
 
+        self._until = math.inf  # likewise; no step should end later
+        self._exit: Callable[[], None] | None = None  # see end_with()
+
         self._is_busy = False
         self._is_polled = False
         self._is_closed = False
@@ -142,8 +147,21 @@ class Recorder:
         self._events = _state.count_traced_events()
         return True
 
+    def end_with(self, exits: watcher.Exits, seconds: float, exit_process: Callable[[], None]) -> bool:
+        """Has the process end after the steps that fit into `seconds`, at an exit, or if the recording fails.
+
+        Call it after start(). Returns False, and does nothing, without exits or if the loop is not followed.
+        """
+        if self._passes is None or not exits:
+            return False
+        self._until, self._exit = seconds, exit_process
+        self._follower.watch_exits(exits, exit_process)
+        return True
+
     def suspend(self) -> None:
         """Stops tracing until the next step is due. Passes cannot be counted from here on."""
+        if self._exit:
+            self._exit()
         self._is_affordable()
         self._events = self._passes = None
         self._candidates.clear()
@@ -266,6 +284,9 @@ class Recorder:
         position = places.position_of(levels)
         self._has_position = position is not None
         self._record(0, levels, passes, position)
+        next_end = (time.monotonic() - self._started) * (passes + 1) / passes
+        if self._exit and (passes >= NEAR_STEPS or next_end > self._until):
+            self._exit()
         if not self._is_affordable() or (passes >= NEAR_STEPS and self._has_position):
             self._end_counting()
 

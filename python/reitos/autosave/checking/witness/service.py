@@ -34,7 +34,7 @@ class Witnessing:
         self._saver = saver
         self.store = WitnessStore(saver)
         self.training = Training()
-        self.is_thorough = False  # a drill waits for the first steps, so they are recorded whatever they cost
+        self.is_thorough = False  # a drill or a stop waits for the first steps, whatever they cost
         self.differed: Event[[Verification]] = Event()  # a subscriber may replace the process
         self._recorder: Recorder | None = None
         self._verifier: Verifier | None = None
@@ -61,24 +61,20 @@ class Witnessing:
         self._recorder = None
         self._execution.witnessed_steps = 0
 
-    def after_savepoint(self, levels: list[Level], is_final: bool) -> None:
-        """Starts the witness of the savepoint at this boundary. If `is_final`, an interrupt follows instead."""
+    def after_savepoint(self, levels: list[Level]) -> Recorder | None:
+        """Starts the witness of the savepoint at this boundary, if it can have one."""
         from reitos.autosave.checking.witness import places
         from reitos.autosave.checking.witness.recorder import Recorder
         folder = self._execution.unsaved.log
-        if folder is None or not self._is_recordable:
-            return
-        if is_final:
-            self.mark_final()
-            return
-        if places.is_polling(levels):
-            return
+        if folder is None or not self._is_recordable or places.is_polling(levels):
+            return None
         store = self.store if self._execution.files.is_mirrored else None
         self._recorder = Recorder(self._context, folder, store, self.training, lambda: self.is_thorough)
         self._recorder.start(levels)
+        return self._recorder
 
     def mark_final(self) -> None:
-        """Records that no step follows the savepoint. The request to stop may have come while it was taken."""
+        """Records that the run is to stop at the savepoint. The request may have come while that was taken."""
         from reitos.autosave.checking.witness import steps
         folder = self._execution.unsaved.log
         if folder is None:

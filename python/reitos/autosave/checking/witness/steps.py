@@ -21,7 +21,7 @@ FORMAT = 1
 FILE = "witness"  # in the folder of the savepoint's undo log
 UNCHANGED = 0  # in place of a fingerprint that equals the baseline's
 INCOMPLETE = "incomplete"  # the run went on, but no further steps could be recorded
-FINAL = "final"  # the run was paused or interrupted at the savepoint after all
+FINAL = "final"  # the run was to stop at the savepoint, so any steps are further ones (further_steps.py)
 STOPPED = "stopped"  # a continuation was stopped, so --apply now overrules that
 BYTES_MAX = 8 << 20  # far more than a recorder writes
 
@@ -120,7 +120,7 @@ def _add_line(witness: Witness, record: dict[str, Any]) -> None:
         witness.loss_name = record["loss_name"]
     elif "route" in record:
         witness.series.append(_read_series(record))
-    else:
+    elif "format" not in record:  # the header is repeated if the run goes on after the mark FINAL
         witness.steps.append(_read_step(record, witness))
 
 

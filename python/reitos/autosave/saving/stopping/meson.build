@@ -1,5 +1,6 @@
 module_files = files(
   '__init__.py',
+  'further_steps.py',
   'interrupt_reach.py',
   'interrupt_scope.py',
   'interruption.py',

@@ -34,11 +34,18 @@ def end_of_step(step, *weights):
     if step == plan.get("kill"):
         autosave_cues.kill_now()
     if step == plan.get("save_in_epoch"):
-        autosave_cues.save_now()
+        _save()
 
 
 def end_of_epoch(step):
     if step == _plan().get("save_after_epoch"):
-        import autosave_cues
+        _save()
 
+
+def _save():
+    import autosave_cues
+
+    if stop := _plan().get("stop"):
+        autosave_cues.stop_now(stop)
+    else:
         autosave_cues.save_now()
