@@ -7,6 +7,7 @@ from pathlib import Path
 from waiting import wait_until
 
 STEPS = "saving", "departing", "restoring", "queued", "loading"
+NOT_VERIFIED = "witness-not-needed"
 NO_CHECKPOINTS = {"checkpoint": "refuse", "probe": {"checkpoint": "refuse"}}
 ALL_CORES = f"%%reitos cpu={len(os.sched_getaffinity(0))}\n"
 CORE_OPTIONS = {"lend_policy": "las", "lend_long": 1, "lend_savepoints": "always"}
@@ -22,7 +23,10 @@ finally:
 
 
 def codes_of(result, kind="display_data"):
-    return [each["content"]["metadata"].get("reitos", {}).get("code") for each in result.of(kind)]
+    """Leaves out the one notice that a cell which has stepped aside is not verified."""
+    codes = [each["content"]["metadata"].get("reitos", {}).get("code") for each in result.of(kind)]
+    assert codes.count(NOT_VERIFIED) <= 1
+    return [code for code in codes if code != NOT_VERIFIED]
 
 
 def lines_up_to(last):

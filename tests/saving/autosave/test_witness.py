@@ -1,6 +1,5 @@
 """A continued run compares the steps that it repeats with those of its first attempt."""
 
-import json
 import signal
 import textwrap
 from pathlib import Path
@@ -368,12 +367,11 @@ def test_damaged_cell_is_stopped(server):
     notebook.close()
 
 
-def test_paused_cell_repeats_no_steps_and_gets_no_notice(server):
+def test_paused_cell_repeats_no_steps_and_says_so(server):
     notebook = LongCellNotebook(server, "paused")
     notebook.run(SETUP)
     notebook.run(program(cues="if step == 3: pause_now()\n").removeprefix(SETUP), status="error")
-    assert witness_notices(notebook.run("%reitos continue")) == []
-    assert "verified" not in json.dumps(notebook.running())
+    assert witness_notices(notebook.run("%reitos continue")) == ["witness-not-needed"]
     notebook.close()
 
 

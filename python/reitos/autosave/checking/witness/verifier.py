@@ -247,7 +247,8 @@ class Verifier:
             result = _without_witness(is_expected)
             if self._earlier and self._earlier.state != PENDING and not is_expected and not has_changes:
                 result = self._earlier  # a pause, as after a drill, does not undo it
-            self._publish(result, is_shown=is_expected)
+            is_first_stop = steps.FINAL in self._witness.marks and not self._earlier
+            self._publish(result, is_shown=is_expected or is_first_stop)
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
         if not self._follower.start(routes, running):
