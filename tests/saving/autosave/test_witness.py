@@ -1,5 +1,6 @@
 """A continued run compares the steps that it repeats with those of its first attempt."""
 
+import re
 import signal
 import textwrap
 from pathlib import Path
@@ -102,6 +103,7 @@ if now - reported_at > 0:
 VOLATILE_SETUP = """\
 last, total, times, history, pid = time.perf_counter(), 0.0, np.zeros(14), [], 0
 reported_at, reports = last, 0
+history.append(dict(step=-1, pid=0, seconds=0.0))
 class Meter:
     sum = 0.0
     def add(self, value):
@@ -154,6 +156,91 @@ def test_weights_are_compared_without_a_loss(cli, name):
     setup, step, variable = WEIGHTS[name]
     result = kill_and_continue(cli, program(setup=setup, step=step + "\n"))
     assert result["state"] == "differs" and f"in repeated step 5 (step=8), `{variable}`" in result["text"]
+
+
+HIDDEN_SCORE = "0.5 + step + is_continued()"
+RESULTS = {
+    "number": ("", f"score = {HIDDEN_SCORE}", "score"),
+    "meter beside one for times": ("scores = Meter()", f"scores.add({HIDDEN_SCORE})", "scores.sum"),
+    "record with a time": ("rows = []", f"rows.append({{'step': step, 'dt': dt, 'score': {HIDDEN_SCORE}}})",
+                           "rows[-1]['score']"),
+}
+
+
+@pytest.mark.parametrize("name", RESULTS)
+def test_result_that_differs_beside_equal_weights_is_named(cli, name):
+    setup, extra, variable = RESULTS[name]
+    result = kill_and_continue(cli, program(VOLATILE + extra, setup=VOLATILE_SETUP + setup))
+    assert result["state"] == "differs"
+    assert result["text"] == (f"The weights match, but `{variable}` differs from the first attempt "
+                              "in repeated step 1 (step=4).")
+
+
+LOGS_SETUP = """\
+import json, logging
+logging.basicConfig(filename="train.log", format="%(asctime)s %(process)d %(message)s", level="INFO")
+scores = open("scores.csv", "w")
+durations = open("durations.csv", "w")
+"""
+LOGS = """\
+logging.info("step %d has the loss %f", step, loss)
+logging.info("%s took %s", step, dt)
+print(step, rate, file=durations, flush=True)
+with open("latest.json", "w") as latest:
+    json.dump({"step": step, "loss": loss}, latest)
+time.sleep(0.02)
+"""
+WRITES = {
+    "scores.csv": "print(step, {}, file=scores, flush=True)",
+    "at5.npy": "np.save(f'at{{step}}.npy', [{}])",
+    "at5.txt": "with open(f'at{{step}}.txt', 'w') as file: file.write(str({}))",
+}
+
+
+@pytest.mark.parametrize("name", WRITES)
+def test_file_that_differs_is_named_in_each_continuation(cli, name):
+    write = WRITES[name].format("0.5 + is_continued() * (step >= 5)")
+    cues = CUES + "kill_if(is_continued() and step == 7, 'second kill')\n"
+    (cli.work / "train.py").write_text(program(f"{write}\n{VOLATILE}{LOGS}", setup=VOLATILE_SETUP + LOGS_SETUP,
+                                               cues=cues))
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli(*RUN, rc=-signal.SIGKILL)
+    result = continue_run(cli)
+    assert result["state"] == "differs"
+    assert result["text"].startswith(f"The variables match, but {name} differs")
+
+
+def test_times_in_files_do_not_count(cli):
+    writes = "\n".join(write.format("loss") for write in WRITES.values())
+    source = program(f"{writes}\n{VOLATILE}{LOGS}", setup=VOLATILE_SETUP + LOGS_SETUP)
+    assert kill_and_continue(cli, source)["state"] == "verified"
+
+
+@pytest.mark.parametrize(("use", "code"), [("time.sleep({})", "witness-differs"),
+                                           ("layer.w += {}", "witness-changed")])
+def test_changed_variable_excuses_only_what_it_can_cause(cli, use, code):
+    (cli.work / "train.py").write_text(program(use.format("float(os.environ['AMOUNT'])") +
+                                               "\nlayer.w += 1e-3 * is_continued()"))
+    cli.env["AMOUNT"] = "0.001"
+    cli(*RUN, rc=-signal.SIGKILL)
+    cli.env["AMOUNT"] = "0.002"
+    assert continue_run(cli, "--apply")["code"] == code
+
+
+@pytest.mark.parametrize(("sampling", "start"), [
+    ("random.random() + (is_continued() and step == 7 and random.random())", "Close: the first 3 "),
+    ("x = x + (is_continued() and step == 7)", "Not verified: floats differ by rounding")])
+def test_sampling_may_differ_after_rounding(cli, sampling, start):
+    source = program(f"if is_continued(): layer.w = np.nextafter(layer.w, 9)\n{sampling}")
+    assert kill_and_continue(cli, source)["text"].startswith(start)
+
+
+def test_other_version_of_a_library_explains_other_floats(cli):
+    (cli.work / "train.py").write_text(program("layer.w += 1e-3 * is_continued()"))
+    cli(*RUN, rc=-signal.SIGKILL)
+    [path] = cli.home.rglob("witness")
+    path.write_text(re.sub('"numpy":"[^"]+"', '"numpy":"1.0"', path.read_text()))
+    assert continue_run(cli)["text"].startswith("Not verified: numpy has changed from 1.0 to ")
 
 
 def test_counter_of_a_thread_does_not_count(cli):

@@ -62,4 +62,5 @@ def test_witness_reads_little_and_only_at_its_steps(gpu_lab, tmp_path, error, co
     notebook.kill(pid)
     notebook.collect(cell)
     result = notebook.run("%reitos continue", timeout=scaled(300))
-    assert code in [each["content"]["metadata"]["reitos"].get("code") for each in result.of("display_data")]
+    codes = [each["content"]["metadata"]["reitos"].get("code") for each in result.of("display_data")]
+    assert code in codes, result.text

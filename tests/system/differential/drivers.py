@@ -22,7 +22,8 @@ PYTHON = os.environ.get("REITOS_STATE_PYTHON", str(VENV / "bin/python"))
 TIMEOUT_S = scaled(300)
 HASH_SEED = "1"
 EMPTY_NOTEBOOK = json.dumps({"cells": [], "metadata": {}, "nbformat": 4, "nbformat_minor": 5})
-ALARMS = "witness-differs", "witness-damage", "witness-raised"  # the notices of the result `differs`
+# The notices of the result `differs`.
+ALARMS = "witness-differs", "witness-other-result", "witness-other-file", "witness-damage", "witness-raised"
 RESTORE, REBUILD = WAYS = "restore", "rebuild"
 SET_UP_STARTS, LOOP_RESUMES = "Running the set-up again", "Continuing "  # the first words of two notices
 

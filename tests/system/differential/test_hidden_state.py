@@ -1,4 +1,4 @@
-"""Continued programs are verified, unless hidden state changes their weights. Also checks the oracle."""
+"""Continued programs are verified, unless hidden state changes a weight or result. Also checks the oracle."""
 
 from dataclasses import replace
 
@@ -38,6 +38,13 @@ def test_verification_agrees_with_plain_python(runner, seeds, way):
 def test_each_kind_of_state_is_hidden_from_a_savepoint(runner, hidden):
     result = runner.run(replace(SIMPLE, hidden=hidden, is_script=True))
     assert result.outcome is Outcome.REPORTED, result.detail
+
+
+@pytest.mark.parametrize("result", quick_and_extended(list(parts.RESULTS), ["file"]))
+def test_state_that_reaches_only_a_result_is_reported(runner, result):
+    program = replace(SIMPLE, model="arrays", noises=("meters", "logging"), result=result)
+    assert runner.run(program).outcome is Outcome.VERIFIED
+    assert runner.run(replace(program, hidden="native counter")).outcome is Outcome.REPORTED
 
 
 @pytest.mark.parametrize("hidden, changed_from, codes, outcome", [

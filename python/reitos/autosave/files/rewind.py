@@ -11,6 +11,7 @@ import os
 import pathlib
 import shutil
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from reitos.autosave.files import aside, databases, kept_copies
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
@@ -41,6 +42,15 @@ def _outermost(paths: list[str], folders: set[str]) -> list[str]:
             and not (path in empty and is_shared(os.path.dirname(path)))]
 
 
+class TakenBack(NamedTuple):
+    """What an undo has taken from a file: `kept` has the bytes of `path` from `start` on."""
+
+    path: str
+    kept: str
+    start: int
+    seconds: float | None  # from the savepoint to its last change; None if the run has only appended to it
+
+
 class Rewind:
     """log_folder: where the copies and links are. announce(change) is called before each step."""
 
@@ -52,6 +62,7 @@ class Rewind:
         self._spare: dict[str, list[str]] = {}  # inode -> names of it that must go, and may be renamed
         self._kept: list[str] = []
         self.set_aside: dict[str, str] = {}  # the kept name of each path that was vacated
+        self.taken: list[TakenBack] = []
 
     def run(self) -> None:
         steps = self._steps
@@ -127,6 +138,13 @@ class Rewind:
             os.unlink(path)
         else:
             self._set_aside(path)
+            self._note_taken(path, node)
+
+    def _note_taken(self, path: str, node: Node, start: int = 0, is_appended: bool = False) -> None:
+        """Records the file that has just been kept. `node` is as the run had left it."""
+        seconds = (node.mtime_ns - min(self._changes.runs, default=0)) / 1e9
+        if node.kind == FILE:
+            self.taken.append(TakenBack(path, self._kept[-1], start, None if is_appended else seconds))
 
     def _park(self, path: str, inode: str) -> None:
         """An original under a wrong name keeps it until it is renamed back, unless that name is in the way."""
@@ -196,6 +214,7 @@ class Rewind:
         content = b"" if remedy == CUT else self._saved_content(original)
         if node.size > start:
             self._kept.append(aside.keep_copy(path, start))
+            self._note_taken(path, node, start, remedy == CUT)
         self._announce(Change(WRITE, path, start))
         with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW), "wb") as file:
             file.seek(start)

@@ -56,7 +56,7 @@ from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import Node, node_at
 from reitos.autosave.files.observer import Observer
 from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
-from reitos.autosave.files.rewind import Rewind, shown
+from reitos.autosave.files.rewind import Rewind, TakenBack, shown
 from reitos.autosave.files.series import Series
 from reitos.autosave.files.stored import Written
 from reitos.autosave.files.undo_log import UndoLog
@@ -119,6 +119,7 @@ class WrittenFiles:
         self.rewinding: Event[[]] = Event()  # every rank has loaded a savepoint, and no file has changed yet
         self.binding: Event[[list[Reopened]]] = Event()  # the files are back; open descriptors must now follow
         self.rewound: Event[[]] = Event()  # the files are back at a savepoint, as far as they can be
+        self.taken: list[TakenBack] = []  # by the last undo
         self.crashed_by_ns: int | None = None  # a time by which the last process had died, if one is known
         self.stopping = False  # the process exits at its next savepoint
         self.may_have_run_on = True  # the cell that continues next, beyond its savepoint
@@ -842,6 +843,7 @@ class WrittenFiles:
         rewind = Rewind(steps, changes, folder, self._record)
         self._begin_run()
         rewind.run()
+        self.taken = rewind.taken
         self._later.after_undo(rewind.set_aside)
         if self.ranks:
             self.ranks.after_undo()

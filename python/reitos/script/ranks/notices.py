@@ -31,6 +31,8 @@ TOPICS = {
     "unfinished-run-elsewhere": "starts over",
     "witness-differs": "differs",
     "witness-changed": "differs",
+    "witness-other-result": "differs",
+    "witness-other-file": "differs",
     "witness-damage": "damage",
     "witness-raised": "raised",
 }

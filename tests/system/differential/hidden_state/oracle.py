@@ -1,4 +1,4 @@
-"""Decides from the weights of each step which result a verification must have."""
+"""Decides from the weights and results of each step which result a verification must have."""
 
 import enum
 import itertools
@@ -6,11 +6,12 @@ from typing import NamedTuple
 
 VERIFIED, DIFFERS = "witness-verified", "witness-differs"
 DAMAGE = "witness-damage"
+OTHER_RESULT, OTHER_FILE = "witness-other-result", "witness-other-file"
 
 
 class Outcome(enum.Enum):
     VERIFIED = "verified"  # the program has no hidden state
-    REPORTED = "reported"  # hidden state has changed the weights of a recorded step
+    REPORTED = "reported"  # hidden state has changed the weights or the result of a recorded step
     EARLY = "reported early"  # it has not, but the witness has shown another value that it has changed
     UNSEEN = "unseen"  # it has changed no recorded weight, and the run was verified
     FAILED = "failed"
@@ -20,7 +21,7 @@ class Traced(NamedTuple):
     """One line of a trace of step_cues.py."""
 
     step: int
-    weights: list
+    weights: list  # and then the step's result, if it has one
     witnessed: int
 
 
@@ -59,12 +60,12 @@ def judge(program, plain, attempts):
     """Returns the outcome, and for a failure its reason."""
     if fault := find_fault_in_runs(program, plain, attempts):
         return Outcome.FAILED, fault
-    is_reported = attempts.codes in ([DIFFERS], [DIFFERS, DAMAGE], [DAMAGE])
+    is_reported = attempts.codes in ([DIFFERS], [DIFFERS, DAMAGE], [DAMAGE], [OTHER_RESULT], [OTHER_FILE])
     seen = sorted(set(differing_steps(plain, attempts.second)).intersection(recorded_steps(attempts.first)))
     if seen and is_reported:
         return Outcome.REPORTED, ""
     if seen:
-        return Outcome.FAILED, f"the weights differ in the recorded steps {seen}, which was not reported"
+        return Outcome.FAILED, f"the recorded steps {seen} differ, which was not reported"
     if attempts.codes == [VERIFIED]:
         return Outcome.UNSEEN if program.hidden else Outcome.VERIFIED, ""
     if program.hidden and is_reported:

@@ -12,7 +12,7 @@ STEPS = EPOCHS * BATCHES
 IMPORTS = """\
 import collections, concurrent.futures, ctypes, logging, os, queue, random, tempfile, threading, time
 import counters
-from step_cues import end_of_epoch, end_of_step
+from step_cues import end_of_epoch, end_of_step, noted
 random.seed(0)
 """
 
@@ -247,6 +247,20 @@ EFFECTS = {
     "rate": ("rate *= 1 + drawn % 101 / 200", ""),
     "batch": ("x = [item + drawn % 101 / 1000 for item in x]", ""),
     "one weight": ("", "ONE_WEIGHT += drawn % 101 / 10000"),
+}
+# These reach only a result, and no weight. RESULT is a float, which the trace gets too.
+RESULTS = {
+    "metric": Part("", "score = RESULT"),
+    "meter": Part("""\
+class Average:
+    def __init__(self):
+        self.total, self.count = 0.0, 0
+    def update(self, value):
+        self.total += value
+        self.count += 1
+quality = Average()""", "quality.update(RESULT)"),
+    "records": Part("report = []", "report.append({'step': step, 'at': time.time(), 'score': RESULT})"),
+    "file": Part("", "with open('scores.csv', 'a') as table:\n    print(step, RESULT, file=table)"),
 }
 # When it does so. ONSET is a step after the savepoint.
 TIMINGS = {

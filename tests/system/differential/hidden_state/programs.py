@@ -3,13 +3,14 @@
 import ast
 import re
 import textwrap
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from hidden_state import parts
 from hidden_state.parts import BATCHES, Part
 
 INJECTED_SHARE = 0.6
+RESULT_SHARE = 0.5
 
 
 @dataclass(frozen=True)
@@ -27,6 +28,7 @@ class Program:
     effect: str = "rate"
     timing: str = "always"
     onset: int = 0
+    result: str = ""  # with it, the hidden state reaches only this, and `effect` has no meaning
 
     def cues(self):
         """Returns the plan of the first attempt, for step_cues.py."""
@@ -40,7 +42,13 @@ class Program:
         model = parts.MODELS[self.model]
         before, after = (f"if {parts.TIMINGS[self.timing]}:\n    {code}" if code and self.hidden else ""
                          for code in parts.EFFECTS[self.effect])
-        code = _join("rate = 0.1", self._hidden_state().step, before, model.step, after,
+        hidden, value = self._hidden_state().step, "0.5 * step"
+        if self.result and self.hidden:  # no variable holds the state, which would give it away
+            hidden, _, drawn = hidden.rpartition("drawn = ")
+            value += f" + ({drawn}) % 101 * ({parts.TIMINGS[self.timing]})"
+        if self.result:
+            before, after = "", parts.RESULTS[self.result].step.replace("RESULT", f"noted({value})")
+        code = _join("rate = 0.1", hidden, before, model.step, after,
                      *(parts.NOISES[name].step for name in self.noises), f"end_of_step(step, {model.weights})")
         words = {"LOSS": self.loss, "OWNER": model.owner, "ONE_WEIGHT": model.one_weight, "ONSET": self.onset}
         return re.sub("|".join(words), lambda match: str(words[match[0]]), code)
@@ -48,6 +56,7 @@ class Program:
     def cells(self):
         """Returns the set-up and the training."""
         setup = _join(parts.MODELS[self.model].setup, self._hidden_state().setup,
+                      parts.RESULTS.get(self.result, Part("")).setup,
                       *(parts.NOISES[name].setup for name in self.noises))
         training = (parts.FLAT_LOOPS | parts.NESTED_LOOPS)[self.loop]
         definitions, variables = _split(setup)
@@ -101,5 +110,8 @@ def generate(seed):
                      "effect": random.choice(list(parts.EFFECTS)), "timing": random.choice(list(parts.TIMINGS)),
                      "onset": random.choice([random.randint(saved + 1, killed), killed - 1])}
     noises = tuple(random.sample(list(parts.NOISES), random.randint(0, 4)))
-    return Program(random.choice(list(parts.MODELS)), random.choice(parts.LOSS_NAMES), loader, loop, noises,
-                   random.random() < 0.3, saved, is_saved_after_epoch, killed, **injection)
+    program = Program(random.choice(list(parts.MODELS)), random.choice(parts.LOSS_NAMES), loader, loop, noises,
+                      random.random() < 0.3, saved, is_saved_after_epoch, killed, **injection)
+    if random.random() < RESULT_SHARE:
+        return replace(program, result=random.choice(list(parts.RESULTS)))
+    return program

@@ -28,7 +28,7 @@ STOPPED, KILLED = "UsageError", "KernelDied"  # how the error of a run starts
 STOP_CODE = 2
 ASK_FIRST = "", "--apply"
 # The notice of a new exception is left out, because faults and cues raise theirs in repeated steps too.
-ALARM = re.compile(r"Differs from the first attempt: in repeated step .*")
+ALARM = re.compile(r"(Differs from the first attempt: in repeated step|The (weights|variables) match, but) .*")
 DAMAGE = "Stopped: in repeated step "
 
 

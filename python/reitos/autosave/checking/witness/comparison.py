@@ -2,25 +2,25 @@
 
 Which differences count depends on what the loop was seen to change:
 
-| Value                          | Counts                                                                   |
-| Loss, parameters, the batch    | Always                                                                   |
-| Other arrays that it keeps     | Unless times are stored in them, or threads run beside changing parameters |
-| A random generator             | If the first attempt drew from it, and no other thread may have          |
-| A number that it keeps         | Unless it is volatile (volatile.py)                                      |
-| A float beside such an array   | Likewise, as for `model.bias` beside a changing `model.weights`          |
-| Anything else                  | Likewise, and only if the loop changes no array of floats that it keeps  |
+| Value                       | Counts                                                                     |
+| Loss, parameters, the batch | Always                                                                     |
+| Other arrays that it keeps  | Unless times are stored in them, or threads run beside changing parameters |
+| A random generator          | If the first attempt drew from it, and no other thread may have            |
+| Anything else               | Unless it is volatile (volatile.py), or another thread may change it       |
 
-So a value that differs while all weights are equal has not reached the training, and is left out. So is one
-that the function of a thread assigns, while the program has threads.
+If the loop changes arrays of floats, the values of the last row are its *results*. One that differs while the
+weights are equal is remembered, and the comparison goes on, because the weights may yet differ.
 
 Rounding errors grow from step to step, until nothing tells them from a fault. The first step in which floats
-differ therefore decides whether they are *close*. From then on, a run on a GPU compares only the batch and the
-generators. A run on the CPU still compares floats, within the bounds for a GPU.
+differ therefore decides whether they are *close*. On the CPU, later steps must stay within wider bounds. On a
+GPU, another order of sums can change gradients by over half, so arrays that are far apart are only a suspicion,
+which the losses of the next steps must confirm. What is sampled after a close step may differ too.
+
+Another model of GPU or version of a library can change all floats, and a GPU's random numbers.
 """
 
 from __future__ import annotations
 
-import functools
 import math
 from collections.abc import Callable
 from typing import NamedTuple
@@ -29,7 +29,7 @@ from reitos.autosave.checking.witness import probes, training
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint, take
 from reitos.autosave.checking.witness.steps import StepRecord, Witness
-from reitos.autosave.checking.witness.volatile import Volatile
+from reitos.autosave.checking.witness.volatile import MEASUREMENT, Volatile
 
 LOSS = "loss"  # as a role
 FIRST_NAMED = probes.BATCH, probes.GENERATOR, LOSS, probes.PARAMETER, probes.STATE, probes.CARRIED, probes.OTHER
@@ -39,6 +39,8 @@ DEVICE_NUMBER_SHARE = 0.01  # of a single number, such as a loss in half precisi
 BATCH_SHARE = 0.01  # a batch may have passed through a GPU's kernels too
 # Adam turns a gradient that is only rounding error into a full step, so a few arrays may be far apart.
 CLOSE_SHARE = 0.75
+CONFIRMING_STEPS = 8  # in which the loss may confirm a suspicion
+NOISE_GROWTH = 30  # how much more than in the first step the loss may differ in those
 DAMAGED_STEPS = 3  # in a row, so that one hard batch stops nothing
 
 
@@ -97,11 +99,11 @@ def _owner_of(probe: Probe) -> tuple[object, ...]:
 
 
 class Comparison:
-    """Of one continuation. find_volatile() is called at most once, and only if its answer matters."""
+    """Of one continuation. find_volatile() is called only if its answer matters, and should cache it."""
 
     def __init__(self, witness: Witness, find_volatile: Callable[[], Volatile]) -> None:
         self._witness = witness
-        self._find_volatile = functools.cache(find_volatile)
+        self._find_volatile = find_volatile
         self._loss = Probe(LOSS, 0, witness.loss_name, ())
         self._changed: set[Probe] = set()  # in the first attempt
         self._telling: set[Probe] = set()  # those of them that show what the steps have computed
@@ -111,7 +113,13 @@ class Comparison:
         for step in witness.steps:
             self._note_changes(step)
         self.first_difference: Difference | None = None  # that counts, and is not close
+        self.is_decisive = False  # that difference is in the training, and no hardware explains it
+        self.first_result: Difference | None = None  # that differs while the weights are equal
         self.first_close: Difference | None = None
+        self.first_sample: Difference | None = None  # a batch or generator that differs after a close step
+        self.platform_change: tuple[str, str, str] | None = None  # what has changed, from what, and to what
+        self._noise = 0.0  # by how much the loss has differed in the first close step
+        self._suspected_steps = 0  # that are left to confirm a suspicion
         self.has_evidence = False  # a value that the loop changes has been compared
         self.have_weights_differed = False  # in any step, and by more than rounding
 
@@ -143,14 +151,25 @@ class Comparison:
             if step.has_threads and probes.PARAMETER in self._trained_roles:
                 return False
             return self._find_volatile().containers.isdisjoint(probe.words)
-        may_be_weight = difference.old.rounding > 0 and _owner_of(probe) in self._owners
-        if self._trained_roles and not may_be_weight and (probe.role == probes.OTHER or step.has_threads):
-            return False
-        return self._find_volatile().names.isdisjoint(probe.words)
+        if self._is_result(difference):
+            if MEASUREMENT.search(" ".join(probe.words)):
+                return False
+            is_field = bool(probe.keys) and probes.LAST not in probe.keys  # which any thread can reach
+            if step.has_threads and is_field and self._find_volatile().meters.isdisjoint(probe.words):
+                return False
+            # A savepoint leaves out a library's array that is never read again.
+            if probe.role == probes.OTHER and len(difference.old.sums) > 1 and probe not in self._changed:
+                return False
+        return not self._find_volatile().excuses(probe.words, probes.LAST in probe.keys)
 
-    def is_decisive(self, difference: Difference) -> bool:
-        """Returns False for a number beside changing weights, which may be a time that was not recognized."""
-        return difference.probe.role not in (probes.CARRIED, probes.OTHER) or not self._trained_roles
+    def _is_beside_weights(self, difference: Difference) -> bool:
+        return difference.probe.role in (probes.CARRIED, probes.OTHER) and bool(self._trained_roles)
+
+    def _is_result(self, difference: Difference) -> bool:
+        """Returns False for a float that may be a weight, as `model.bias` beside a changing `model.weights`."""
+        probe = difference.probe
+        may_be_weight = difference.old.rounding > 0 and bool(probe.keys) and _owner_of(probe) in self._owners
+        return self._is_beside_weights(difference) and not may_be_weight
 
     def _pair_values(self, old: StepRecord, new: StepRecord) -> list[Difference]:
         series = self._witness.series[old.series]
@@ -162,13 +181,18 @@ class Comparison:
         # A value that is on another kind of device now has been read at other elements.
         return [pair for pair in pairs if pair.old.is_on_device == pair.new.is_on_device]
 
+    def note_platform(self, old: dict[str, str], new: dict[str, str]) -> None:
+        """Takes two results of observation.describe_platform(). Call it before add()."""
+        changes = [(name, old[name], new[name]) for name in old if new.get(name, old[name]) != old[name]]
+        self.platform_change = self.platform_change or next(iter(changes), None)
+
     def add(self, old: StepRecord, new: StepRecord) -> None:
         """Compares one repeated step. Once a step has differed, only the weights are compared."""
         pairs = self._pair_values(old, new)
         weights = training.find_weights(self._witness.series[old.series].probes, old.values, old.loss)
         self.have_weights_differed |= any(not _is_close(pair, self._uses_device) for pair in pairs
                                           if pair.probe in weights)
-        if self.first_difference:
+        if self.first_difference or self.first_sample:
             return
         found = []
         for pair in pairs:
@@ -176,25 +200,58 @@ class Comparison:
                 found += [pair] * self._counts(pair, old)
             elif pair.probe in self._telling or pair.probe.role == LOSS:
                 self.has_evidence = True
-        found.sort(key=lambda each: FIRST_NAMED.index(each.probe.role))
-        self.first_difference = next(filter(_is_discrete, found), None)
-        if not found or self.first_difference:
+        if not found:
             return
-        if not self.first_close:
-            self._judge_floats(found, is_lenient=self._uses_device)
-        elif not self._uses_device:
-            self._judge_floats(found, is_lenient=True)
-
-    def _judge_floats(self, found: list[Difference], is_lenient: bool) -> None:
-        """Decides whether a step's differences are close. `is_lenient` selects the bounds for a GPU."""
-        trained = [each for each in found if each.probe.role in TRAINED and each.old.rounding]
-        judged = trained or found
-        far = [each for each in judged if not each.old.rounding or not _is_close(each, is_lenient)]
-        if far and (far[0].probe.role == LOSS or len(far) > (1 - CLOSE_SHARE) * len(judged)):
-            self.first_difference = far[0]
+        found.sort(key=lambda each: FIRST_NAMED.index(each.probe.role))
+        discrete = [each for each in filter(_is_discrete, found)
+                    if not (self.platform_change and each.old.is_on_device)]
+        if discrete and self.first_close:
+            self.first_sample = discrete[0]
+        elif discrete:
+            self._differ(discrete[0], is_decisive=not self.platform_change)
+        elif self.platform_change:
+            self._accept(found[0])
+        elif self.first_close and self._uses_device:
+            self._confirm_suspicion(found)
         else:
-            self.first_close = self.first_close or judged[0]
-            self.has_evidence = True
+            self._judge_floats(found, has_loss=old.loss is not None and new.loss is not None)
+
+    def _differ(self, difference: Difference, is_decisive: bool) -> None:
+        self.first_difference = difference
+        self.is_decisive = is_decisive and not self._is_beside_weights(difference)
+
+    def _accept(self, difference: Difference) -> None:
+        self.first_close = self.first_close or difference
+        self.has_evidence = True
+
+    def _judge_floats(self, found: list[Difference], has_loss: bool) -> None:
+        """Decides whether a step's differences are close."""
+        is_lenient = self._uses_device or self.first_close is not None
+        trained = [each for each in found if each.probe.role in TRAINED and each.old.rounding]
+        judged = trained or [each for each in found if not self._is_result(each)] or found
+        far = [each for each in judged if not each.old.rounding or not _is_close(each, is_lenient)]
+        if far and self._is_result(far[0]):
+            if not self.first_close:
+                self.first_result = self.first_result or far[0]
+        elif far and far[0].probe.role == LOSS:
+            self._differ(far[0], is_decisive=True)
+        elif len(far) <= (1 - CLOSE_SHARE) * len(judged):
+            self._accept(judged[0])
+        elif self._uses_device and has_loss and trained:
+            self._noise = trained[0].distance if trained[0].probe.role == LOSS else 0
+            self._suspected_steps = CONFIRMING_STEPS
+            self._accept(judged[0])
+        else:
+            self._differ(far[0], is_decisive=not self._uses_device)
+
+    def _confirm_suspicion(self, found: list[Difference]) -> None:
+        """Judges a step on a GPU by its loss. An equal first loss shows that the sums had the same order."""
+        self._suspected_steps -= 1
+        for loss in found if self._suspected_steps >= 0 else ():
+            if loss.probe.role != LOSS or _is_within(loss, DEVICE_NUMBER_SHARE):
+                continue
+            if loss.distance > NOISE_GROWTH * self._noise:
+                self._differ(loss, is_decisive=not self._noise)
 
 
 class LossWatch:

@@ -3,6 +3,7 @@ module_files = files(
   'comparison.py',
   'follower.py',
   'observation.py',
+  'outputs.py',
   'places.py',
   'probes.py',
   'recorder.py',

@@ -10,6 +10,7 @@ from reitos.autosave.checking.witness.probes import Probe, Reader
 from reitos.autosave.checking.witness.samples import Fingerprint
 from reitos.autosave.frames import loss
 from reitos.autosave.frames.call_stack import Level
+from reitos.resources import gate
 from reitos.state.common.reflection import class_name
 from reitos.state.objects import built_in
 from reitos.state.pytorch import device_barrier
@@ -17,11 +18,29 @@ from reitos.state.pytorch import device_barrier
 # The threads of these packages change no value that a probe leads to.
 SERVICE_PACKAGES = ("reitos.", "ipykernel.", "IPython.", "tqdm.", "multiprocessing.", "torch.", "wandb.",
                     "tensorboard", "debugpy.", "_pydev", "pydevd")
+NUMERIC_PACKAGES = "torch", "jax", "tensorflow", "numpy"
 
 
 def await_devices() -> bool:
     """Waits for the GPUs, whose other streams may be writing a value. Returns False if they cannot be read."""
     return device_barrier.wait() is device_barrier.Outcome.QUIET
+
+
+def describe_platform() -> dict[str, str]:
+    """Returns the GPU's model and the versions of the numeric libraries, which decide how floats are rounded.
+
+    The number of multiprocessors also decides which random numbers a GPU draws. Call await_devices() first.
+    """
+    found = {}
+    for module in () if gate.released() else device_barrier.accelerators():
+        if hasattr(module, "get_device_properties"):
+            with gate.copying_state():
+                gpu = module.get_device_properties(module.current_device())
+            found["the GPU"] = f"{gpu.name} ({getattr(gpu, 'multi_processor_count', '?')} multiprocessors)"
+    for name in NUMERIC_PACKAGES:
+        if version := getattr(sys.modules.get(name), "__version__", None):
+            found[name] = str(version)
+    return found
 
 
 def read_values(levels: list[Level], probes: list[Probe], indices: Iterable[int]) -> dict[int, Fingerprint]:

@@ -50,6 +50,7 @@ OPAQUE = str, bytes, type, types.ModuleType, types.BuiltinFunctionType, types.Me
 MODULE_TABLES = "_modules", "_parameters", "_buffers"  # PyTorch shows their items as attributes
 
 Key = str | int  # ".name" for an attribute, "[name" for a dict's item, or an index
+LAST = -1  # the index of a list's newest record
 
 
 class Probe(NamedTuple):
@@ -101,9 +102,18 @@ def _attributes_of(value: object) -> dict[str, object]:
     return attributes.snapshot(value)
 
 
+def _is_record(value: Any) -> bool:
+    """Returns whether the value is a dict or tuple that starts with a number or a text, as a row does."""
+    if type(value) not in (dict, tuple):
+        return False
+    return type(next(iter(value.values() if type(value) is dict else value), None)) in (int, float, str)
+
+
 def _parts_of(value: Any) -> Iterator[tuple[Key, object]]:
     if is_a(value, (list, tuple)):
         base = list if is_a(value, list) else tuple
+        if type(value) is list and value and _is_record(value[LAST]):
+            yield LAST, value[LAST]
         yield from enumerate(itertools.islice(base.__iter__(value), ITEMS_MAX))
     elif is_a(value, dict):
         for key, part in list(itertools.islice(dict.items(value), ITEMS_MAX)):
@@ -124,7 +134,7 @@ def _part_at(value: Any, key: Key) -> object:
         return dict.get(value, key if isinstance(key, int) else key[1:])
     if isinstance(key, int) and is_a(value, (list, tuple)):
         base: Any = list if is_a(value, list) else tuple
-        return base.__getitem__(value, key) if key < base.__len__(value) else None
+        return base.__getitem__(value, key) if max(key, 0) < base.__len__(value) else None
     return None
 
 
@@ -215,9 +225,9 @@ def _find_roots(levels: list[Level], namespace: dict[str, object]) -> dict[str, 
 
 def _spread(probes: list[Probe], limit: int) -> list[Probe]:
     """Returns up to `limit` probes, which are shared among the variables and spread over each of them."""
-    groups: dict[tuple[int, str], list[Probe]] = {}
+    groups: dict[tuple[int, str, bool], list[Probe]] = {}
     for probe in probes:
-        groups.setdefault((probe.level, probe.variable), []).append(probe)
+        groups.setdefault((probe.level, probe.variable, LAST in probe.keys), []).append(probe)
     chosen: list[Probe] = []
     for index, group in enumerate(sorted(groups.values(), key=len)):
         share = min(len(group), -((len(chosen) - limit) // (len(groups) - index)))

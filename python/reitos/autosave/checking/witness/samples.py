@@ -222,6 +222,7 @@ def _flatten(state: Any) -> bytes:
 
 
 def _of_generator(generator: Any) -> Fingerprint | None:
+    is_on_cpu = True
     if type(generator) is random.Random:
         state = array.array("Q", generator.getstate()[1]).tobytes()
     elif class_name(type(generator))[0].startswith("torch"):
@@ -234,7 +235,7 @@ def _of_generator(generator: Any) -> Fingerprint | None:
         state = _flatten(generator.bit_generator.state)
     else:
         state = _flatten(generator.get_state(legacy=False))
-    return Fingerprint(zlib.crc32(state), [], 0)
+    return Fingerprint(zlib.crc32(state), [], 0, not is_on_cpu)
 
 
 def global_generators() -> dict[str, object]:

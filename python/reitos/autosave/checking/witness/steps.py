@@ -12,9 +12,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos import _state
+from reitos.autosave.checking.witness.observation import describe_platform
 from reitos.autosave.checking.witness.places import Hop, Position, Route
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint
+from reitos.autosave.files.rewind import TakenBack
 from reitos.autosave.files.written_files import WrittenFiles
 
 FORMAT = 1
@@ -34,6 +36,7 @@ class Series:
     probes: list[Probe]
     baseline: list[Fingerprint | None]
     loss: float | None = None  # at the baseline
+    platform: dict[str, str] = field(default_factory=describe_platform)  # empty up to 0.6.0
 
 
 @dataclass
@@ -55,6 +58,7 @@ class Witness:
     series: list[Series] = field(default_factory=list)
     steps: list[StepRecord] = field(default_factory=list)
     marks: set[str] = field(default_factory=set)
+    outputs: list[TakenBack] | None = None  # of the first attempt, once a continuation has undone them
 
 
 def _line(**fields: object) -> str:
@@ -75,7 +79,13 @@ def mark_line(mark: str) -> str:
 
 
 def series_line(series: Series) -> str:
-    return _line(route=series.route, probes=series.probes, baseline=series.baseline, loss=series.loss)
+    return _line(route=series.route, probes=series.probes, baseline=series.baseline, loss=series.loss,
+                 platform=series.platform)
+
+
+def outputs_line(outputs: list[TakenBack]) -> str:
+    """Returns a mark, so that it is read after a damaged line, and ignored by earlier releases."""
+    return "\n" + _line(mark="undone", outputs=outputs)
 
 
 def step_line(step: StepRecord, series: Series) -> str:
@@ -99,7 +109,8 @@ def _read_series(record: dict[str, Any]) -> Series:
     baseline = [None if fields is None else _read_fingerprint(fields) for fields in record["baseline"]]
     if len(probes) != len(baseline):
         raise ValueError("the baseline does not fit the probes")
-    return Series(tuple(Hop(*hop) for hop in record["route"]), probes, baseline, _read_loss(record))
+    return Series(tuple(Hop(*hop) for hop in record["route"]), probes, baseline, _read_loss(record),
+                  dict(record.get("platform", {})))
 
 
 def _read_step(record: dict[str, Any], witness: Witness) -> StepRecord:
@@ -114,7 +125,9 @@ def _read_step(record: dict[str, Any], witness: Witness) -> StepRecord:
 
 
 def _add_line(witness: Witness, record: dict[str, Any]) -> None:
-    if "mark" in record:
+    if "outputs" in record:
+        witness.outputs = [TakenBack(*fields) for fields in record["outputs"]]
+    elif "mark" in record:
         witness.marks.add(record["mark"])
     elif "loss_name" in record:
         witness.loss_name = record["loss_name"]

@@ -5,10 +5,12 @@ The normal path:
 1. The constructor reads the witness, from the disk or else from the mirror.
 2. start() holds back the run's savepoints, and follows the witness's loops from the cell's first line.
 3. At each pass that the witness has, the same probes are read and compared (comparison.py).
-4. After the last step, one notice gives the result, tracing stops, and savepoints are taken again.
+4. After the last step, the written files are compared (outputs.py). One notice gives the result, tracing
+   stops, and savepoints are taken again.
 
-A difference is reported at once. The run goes on, and its loss is still watched. If that is far worse than the
-witness's, the run is stopped as by a pause. The witness then gets a mark, with which `--apply` overrules that.
+A difference in the training is reported at once. The run goes on, and its loss is still watched. If that is far
+worse than the witness's, the run is stopped as by a pause. The witness then gets a mark, with which `--apply`
+overrules that.
 
 A run that is known not to be exact (state/common/deviations.py) is not verified, and only its loss matters.
 
@@ -19,6 +21,7 @@ the tracing, the next step does not come in time, or our own code fails. Such an
 from __future__ import annotations
 
 import collections
+import functools
 import os
 import textwrap
 import time
@@ -26,12 +29,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from reitos import _state
-from reitos.autosave.checking.witness import observation, places, probes, steps, volatile
+from reitos.autosave.checking.witness import observation, outputs, places, probes, steps, volatile
 from reitos.autosave.checking.witness.comparison import Comparison, Difference, LossWatch
 from reitos.autosave.checking.witness.follower import Follower
 from reitos.autosave.checking.witness.places import Position, Route
 from reitos.autosave.checking.witness.recorder import NEAR_STEPS
 from reitos.autosave.checking.witness.steps import StepRecord
+from reitos.autosave.files.rewind import TakenBack, shown
 from reitos.autosave.frames import progress, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
@@ -56,6 +60,8 @@ PATIENCE_MIN_S = 20
 LAG_MAX_S = 20  # with as long again as the steps took: how far the repetition may fall behind
 SEARCH_FREE_S = 0.5  # with SEARCH_SHARE of the time so far: what reading the positions of one loop may cost
 SEARCH_SHARE = 0.5
+FILES_MAX = 100  # that are compared
+FILE_CLOCK_S = 0.01  # by which a file's time may lag
 DIGITS = 4, 8, 17  # tried in turn, for two numbers in a notice
 
 
@@ -117,6 +123,13 @@ def _result_of_match(comparison: Comparison, place: StepLabel, is_complete: bool
     if not comparison.has_evidence:
         return Verification(NOT_VERIFIED, message("witness-without-values"), place.steps)
     if close := comparison.first_close:
+        if comparison.platform_change:
+            what, old, new = comparison.platform_change
+            text = message("witness-other-platform", what=what, old=old, new=new)
+            return Verification(NOT_VERIFIED, text, place.steps)
+        if comparison.first_sample and comparison.first_sample.probe.role == probes.BATCH:
+            text = message("witness-other-sample", difference=_describe(comparison.first_sample))
+            return Verification(NOT_VERIFIED, text, place.steps)
         text = message("witness-close", matched=matched, name=close.probe.describe())
         return Verification(CLOSE, text, place.steps)
     return Verification(VERIFIED, message("witness-verified", matched=matched), place.steps)
@@ -131,6 +144,13 @@ def _result_of_difference(difference: Difference, place: StepLabel, is_decisive:
         return Verification(NOT_VERIFIED, text, place.steps)
     text = message("witness-differs", step=step, difference=_describe(difference))
     return Verification(DIFFERS, text, place.steps, is_decisive=is_decisive)
+
+
+def _result_of_file(taken: TakenBack, place: StepLabel, has_changes: bool) -> Verification:
+    if has_changes:
+        return Verification(NOT_VERIFIED, message("witness-changed-file", path=shown(taken.path)), place.steps)
+    text = message("witness-other-file", path=shown(taken.path), kept=shown(taken.kept))
+    return Verification(DIFFERS, text, place.steps)
 
 
 def _result_of_damage(name: str, loss: float, worst: float, place: StepLabel) -> Verification:
@@ -170,6 +190,7 @@ class Verifier:
         self._log = savepoint.undo_log
         self._earlier = savepoint.verification
         self._is_awaited = bool(savepoint.gaps and not savepoint.gaps.feeders)  # a notice has promised a result
+        self._has_losses = bool(savepoint.gaps and savepoint.gaps.losses)
         self._store = store
         self._pid = os.getpid()
         self._folder = self._files.find_log(self._log)
@@ -180,14 +201,18 @@ class Verifier:
         self._may_stop = steps.STOPPED not in marks or not continue_options.has_just_accepted()
 
         self._follower = Follower(context.code, context.host, self._on_pass, self._guarded)
-        self._comparison = Comparison(self._witness, lambda: volatile.find(self._list_sources()))
+        self._find_volatile = functools.cache(lambda: volatile.find(self._list_sources()))
+        self._comparison = Comparison(self._witness, self._find_volatile)
         self._losses = LossWatch(self._witness)
         self._has_changes = False  # a plan has changed the run
         self._running_texts: list[str] = []  # of the functions that run at the compared step
+        self.changed_names: set[str] = set()  # the variables of that plan, if it has changed nothing else
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
         self._place = StepLabel(0, "")  # of the last compared step
+        self._result_place = self._place  # of the comparison's first_result
+        self._outputs: list[TakenBack] = []
         self._is_complete = steps.INCOMPLETE not in self._witness.marks
 
         self._started = 0.0
@@ -254,12 +279,27 @@ class Verifier:
         if not self._follower.start(routes, running):
             self._publish(_without_comparison())
             return
+        self._find_outputs()
         self.is_active = self._schedule.is_held = True
         self._started = time.monotonic()
         self._extend_deadline(0, 1 if has_changes else FIRST_STEP_INTERVALS)
         self._publish(Verification(PENDING, message("witness-pending")), is_shown=False)
         timer = self._context.host.timer
         timer.call_soon(timer.call_later, POLL_S, self._on_timer)
+
+    def _find_outputs(self) -> None:
+        """Finds the first attempt's files. The witness keeps the list, since a later undo takes another's."""
+        if self._witness.outputs is not None:
+            self._outputs = self._witness.outputs
+        elif self._folder is not None:
+            self._outputs = sorted(self._files.taken, key=lambda each: each.seconds or 0)[:FILES_MAX]
+            self._append(steps.outputs_line(self._outputs))
+
+    def _is_excused(self) -> bool:
+        """Returns whether the changes of a plan can have caused a difference."""
+        if self.changed_names:
+            return not all(map(self._find_volatile().only_sets_sleep, self.changed_names))
+        return self._has_changes
 
     def _extend_deadline(self, seconds: float, intervals: float = 1) -> None:
         """Sets the time by which the next step must come. `seconds` is the last one's in the first attempt."""
@@ -289,8 +329,11 @@ class Verifier:
         self.is_active = self._schedule.is_held = False
         self._follower.stop()
 
-    def finish(self, is_quiet: bool = False) -> None:
-        """Ends the comparison with the result so far. If `is_quiet`, having no result gets no notice."""
+    def finish(self, is_quiet: bool = False, seconds: float = 0) -> None:
+        """Ends the comparison with the result so far. If `is_quiet`, having no result gets no notice.
+
+        `seconds` is the first attempt's time of the step at which the loop is now, if that is known.
+        """
         if not self.is_active or os.getpid() != self._pid:
             return
         self._end()
@@ -299,8 +342,29 @@ class Verifier:
         if not self._place.steps:
             self._publish(_without_comparison(), is_shown=not is_quiet)
             return
-        is_complete = self._is_complete and not self._waiting
-        self._publish(_result_of_match(self._comparison, self._place, is_complete))
+        is_complete = self._is_complete and not self._waiting and not self._comparison.first_sample
+        result = self._compare_results(seconds)
+        self._publish(result or _result_of_match(self._comparison, self._place, is_complete))
+
+    def _compare_results(self, seconds: float) -> Verification | None:
+        """Returns a result if a value beside the weights differs, or else a file."""
+        place = self._result_place
+        if difference := self._comparison.first_result:
+            if self._is_excused():
+                return _result_of_difference(difference, place, False, True)
+            text = message("witness-other-result", name=difference.probe.describe(), step=place.describe())
+            return Verification(DIFFERS, text, place.steps)
+        try:
+            with self._files.unobserved():
+                for taken in () if self._comparison.first_close else self._outputs:
+                    if outputs.differs(taken, seconds - FILE_CLOCK_S, self._find_volatile):
+                        return _result_of_file(taken, self._place, self._is_excused())
+        except Exception as error:  # finish() also runs outside _guarded()
+            if is_from_signal_handler(error.__traceback__):
+                raise
+            self._context.notices.log_error("cannot compare the written files")
+            return _without_comparison()
+        return None
 
     def on_error(self, error: BaseException) -> None:
         """Reports an exception that ends the cell before it has come as far as the first attempt."""
@@ -316,16 +380,20 @@ class Verifier:
             is_shown &= self._is_awaited
         elif deviations.files_may_differ and result.state in (VERIFIED, CLOSE):
             result = Verification(NOT_VERIFIED, message("witness-files-differ"), result.steps)
+        elif self._has_losses and result.state in (VERIFIED, CLOSE):
+            result = Verification(NOT_VERIFIED, message("witness-lost-results"), result.steps)
         self._report(result, is_shown)
 
     # ---- at a boundary ----
 
     def _on_pass(self, route: Route, levels: list[Level]) -> None:
         self._passes[route] += 1
+        seconds = 0.0
         index = self._find_step(route, levels)
         if index is not None:
             self._is_complete &= index == 0 or self._waiting[index].passes is None
             old = self._waiting[index]
+            seconds = old.seconds
             del self._waiting[:index + 1]
             self._compare(old, levels)
             if self._waiting and self._lags(old.seconds):
@@ -340,7 +408,7 @@ class Verifier:
         if is_settled and self._passes[route] >= NEAR_STEPS:  # positions may have changed too
             self._waiting.clear()
         if not self._waiting and not self._losses.has_doubt:
-            self.finish()
+            self.finish(seconds=seconds)
 
     def _lags(self, seconds: float) -> bool:
         """Returns whether tracing has slowed the loop down too much. `seconds` is the present step's."""
@@ -386,12 +454,19 @@ class Verifier:
                              self._read_loss(old, levels))
         if None not in (new.position, old.position) and new.position != old.position:
             self._give_up_positions(series.route)  # a plan or a restored iterator has shifted them
-        self._place = self._describe_place(levels)
-        had_differed = self._comparison.first_difference is not None
-        self._comparison.add(old, new)
-        if not had_differed and (difference := self._comparison.first_difference):
-            is_decisive = self._comparison.is_decisive(difference)
-            self._publish(_result_of_difference(difference, self._place, is_decisive, self._has_changes))
+        comparison = self._comparison
+        place = self._describe_place(levels)
+        if not self._place.steps:
+            comparison.note_platform(series.platform, observation.describe_platform())
+        if not comparison.first_result:
+            self._result_place = place
+        had_differed = comparison.first_difference is not None
+        comparison.add(old, new)
+        if not comparison.first_sample:
+            self._place = place
+        if not had_differed and (difference := comparison.first_difference):
+            is_decisive = comparison.is_decisive and not self._has_changes
+            self._publish(_result_of_difference(difference, place, is_decisive, self._is_excused()))
         self._watch_loss(new.loss, levels)
 
     def _read_loss(self, old: StepRecord, levels: list[Level]) -> float | None:
@@ -432,8 +507,12 @@ class Verifier:
             return
         if self._folder is None:
             self._store.send(self._log, self._text + line)
-            return
+        else:
+            self._append(line)
+
+    def _append(self, line: str) -> None:
+        assert self._folder is not None
         try:
             steps.append(self._files, self._folder, line)
         except OSError:
-            self._context.notices.log_error("cannot record that the run was stopped")
+            self._context.notices.log_error("cannot add a mark to the witness")

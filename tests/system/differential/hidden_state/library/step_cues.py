@@ -7,6 +7,8 @@ import contextlib
 import json
 import os
 
+_results = []
+
 
 def _plan():
     return json.loads(os.readlink(os.environ["STEP_CUES"]))
@@ -20,8 +22,16 @@ def _flatten(value):
     return [value]
 
 
+def noted(result):
+    """Returns the step's result, which the trace gets after the weights. No witness can read it here."""
+    _results.append(result)
+    return result
+
+
 def end_of_step(step, *weights):
     """Appends the weights, and how far the witness has come before this step's end, to the plan's trace."""
+    weights += tuple(_results)
+    _results.clear()
     plan = _plan()
     witnessed, unobserved = 0, contextlib.nullcontext()
     if plan["is_protected"]:
