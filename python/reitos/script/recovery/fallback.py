@@ -305,13 +305,14 @@ class Fallback:
         A restored run that differs is rebuilt, and returns to restoring if that fails. Any other goes on. So do
         ranks, because some may have finished already. Their next attempt is rebuilt.
         """
+        from reitos.autosave.records import ways
         earlier = self._earlier
         why = to_record(message("restoring-differs", result=text.rstrip(".")))
         if self._meeting and self._ways[:1] == [RESTORE]:
             self._update(restore_failure=why)
         if not self.is_allowed or self.origin is None or self._meeting or self.origin.find_obstacle():
             return
-        if self._has_raised:
+        if self._has_raised and ways.is_allowed(REBUILD):  # a forced restore would be repeated for ever
             self._prepare_restart(replace(earlier, failed=earlier.failed | self._stored))
         elif self._ways[:2] == [RESTORE, REBUILD] and not earlier.doubt:
             self._prepare_restart(replace(earlier, doubt=self._file.record.get("restore_failure", why)))
