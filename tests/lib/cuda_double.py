@@ -10,6 +10,7 @@ from pathlib import Path
 
 REPO = Path(__file__).resolve().parents[2]
 DOUBLES = REPO / "build" / "doubles"
+TRACE = ".#trace"  # named like an editor's file, so that no undo takes it for the output of a cell
 ML_PYTHON = REPO / "build" / "venv-ml" / "bin" / "python"
 NVML_PACKAGES = REPO / "build" / "venv-nvml" / "lib" / f"python3.{sys.version_info.minor}" / "site-packages"
 PRELOADED = ("libcudart.so.13", "libcublas_double.so", "libcudnn_double.so")
@@ -79,10 +80,10 @@ class CudaDouble:
         self._machine.context_memory = context_mib * MIB
         self._nvml = {}
         (self.folder / "libnvidia-ml.so.1").symlink_to(self._libraries / "libnvidia-ml.so.1")
-        (self.folder / "trace").touch()
+        (self.folder / TRACE).touch()
         self.env = {
             "CUDA_DOUBLE_STATE": str(self.folder / "state"),
-            "CUDA_DOUBLE_TRACE": str(self.folder / "trace") if trace else None,
+            "CUDA_DOUBLE_TRACE": str(self.folder / TRACE) if trace else None,
             "NVML_DOUBLE": str(self.folder / "nvml"),
             "CUDA_VISIBLE_DEVICES": None,
             "LD_LIBRARY_PATH": str(self.folder),
@@ -227,5 +228,5 @@ class CudaDouble:
     def calls(self, pid=None):
         """The names of the functions called so far. Needs trace=True."""
         assert self.env["CUDA_DOUBLE_TRACE"], "create the CudaDouble with trace=True"
-        lines = map(str.split, (self.folder / "trace").read_text().splitlines())
+        lines = map(str.split, (self.folder / TRACE).read_text().splitlines())
         return [name for caller, name in lines if pid in (None, int(caller))]
