@@ -291,13 +291,16 @@ static int add_items(const struct walk *w, uint32_t i) // NOLINT(misc-no-recursi
                    (copy.kind == LIST && copy.n <= LISTED_MAX);
     if (!entered || copy.depth >= DEPTH_MAX)
         return 0;
+    /* Such names are Python's own only in a module or class. yacs has its own in each instance. */
+    bool skips_dunders =
+        copy.kind == ATTRIBUTES && (copy.depth == 0 || table.nodes[copy.parent].kind == CLASS);
     PyObject *items = take_snapshot(&copy) < 0 ? NULL : release_snapshot(&copy);
     int rc = items ? 0 : -1;
     for (Py_ssize_t k = 0; rc == 0 && k < PyTuple_GET_SIZE(items); k++) {
         PyObject *key = keyed ? Py_NewRef(PyTuple_GET_ITEM(items, k++)) : PyLong_FromSsize_t(k);
         if (!key)
             rc = -1;
-        else if (!keyed || (PyUnicode_CheckExact(key) && !is_dunder(key)))
+        else if (!keyed || (PyUnicode_CheckExact(key) && !(skips_dunders && is_dunder(key))))
             rc = add_value(w, PyTuple_GET_ITEM(items, k), i, key);
         Py_XDECREF(key);
     }

@@ -37,6 +37,26 @@ class Values:
 
 FLAGS = Values()
 """
+SETTINGS = """
+import numpy as np
+class Node(dict):
+    def __init__(self):
+        vars(self).update(__deprecated_keys__=set())  # as in yacs
+config, totals = Node(), {"sums": np.zeros(2)}
+def describe():
+    return config["folder"], totals["sums"].tolist(), totals["seed"]
+"""
+SEEDS = f"""
+import settings
+from settings import config, totals
+{CUES}
+for seed in range(2):
+    config["folder"], totals["seed"] = f"results/{{seed}}", seed
+    for step in range(6):
+        totals["sums"][seed] += step + seed
+        save_if(step == 2); kill_if(step == 4)
+    print(*settings.describe())
+"""
 ABSL = f"""
 from absl import app, flags, logging
 {CUES}
@@ -104,6 +124,11 @@ def continued_lines(cli, text, *arguments):
 def test_attributes_that_start_with_two_underscores_are_state(cli):
     (cli.home / "site-packages/options.py").write_text(OPTIONS)
     assert continued_lines(cli, FLAGS) == ["step 3", "step 4", "step 5", "('rate', True)"]
+
+
+def test_configuration_of_a_library_stays_the_scripts_too(cli):
+    (cli.home / "site-packages/settings.py").write_text(SETTINGS)
+    assert continued_lines(cli, SEEDS) == ["results/0 [15.0, 0.0] 0", "results/1 [15.0, 21.0] 1"]
 
 
 @pytest.mark.parametrize("text, arguments, results", [

@@ -1,5 +1,6 @@
 """A library that keeps state in all the usual places, for test_library_state.py."""
 
+import array
 import collections
 import contextvars
 import dataclasses
@@ -89,7 +90,19 @@ class Configured:
         TAGS.add("loaded")
 
 
+class Config(dict):
+    """As yacs's CfgNode."""
+
+    def __init__(self, **items):
+        super().__init__(items)
+        vars(self).update(__immutable__=False, __deprecated_keys__=set())
+
+
 options = Options()
+CONFIG = Config(train=Config(rate=1), __extra__=[])
+STATISTICS = Model(bytearray(2))
+TABLES = {"by number": {1: [0]}, "pair": ([0], bytearray(1)), "rows": [bytearray(1), 5]}
+NATIVE = {"counts": array.array("i", [0])}
 
 
 def set_level(value):

@@ -171,8 +171,52 @@ def test_memo_table_that_a_variable_shares_is_state(run):
         """)
 
 
-def test_container_with_unwatched_data_is_saved_by_value(round_trip):
-    round_trip("buffers = lib.BUFFERS; buffers['weights'][0] = 7", "assert buffers['weights'][0] == 7")
+def test_names_like_pythons_own_do_not_split_an_object(round_trip):
+    saved, loaded = round_trip("""
+        held = [lib.CONFIG]
+        lib.CONFIG["folder"] = "a"; lib.CONFIG["train"]["rate"] = 2; lib.CONFIG["__extra__"].append(3)
+        lib.CONFIG.__immutable__ = True; lib.CONFIG["train"].__deprecated_keys__.add("old")
+        """, """
+        assert held[0] is lib.CONFIG and held[0] == {"train": {"rate": 2}, "__extra__": [3], "folder": "a"}
+        assert held[0].__immutable__ is True and held[0]["train"].__deprecated_keys__ == {"old"}
+        """)
+    assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
+
+
+def test_unwatched_data_does_not_split_an_object(round_trip):
+    saved, loaded = round_trip("""
+        buffers, statistics, rows, tables = lib.BUFFERS, lib.STATISTICS, lib.TABLES["rows"], lib.TABLES
+        weights = buffers["weights"]; weights[0] = 7; statistics.part[1] = 8
+        tables["by number"][1].append(1); tables["pair"][0].append(2); tables["pair"][1][0] = 3; rows[0][0] = 4
+        """, """
+        assert buffers is lib.BUFFERS and weights is buffers["weights"] and list(weights) == [7, 0]
+        assert statistics is lib.STATISTICS and list(statistics.part) == [0, 8]
+        assert tables is lib.TABLES and rows is tables["rows"]
+        assert tables == {"by number": {1: [0, 1]}, "pair": ([0, 2], bytes([3])), "rows": [bytes([4]), 5]}
+        """)
+    assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
+
+
+def test_object_with_data_inside_a_variable_is_shared_from_the_second_save(run):
+    run(SAVE, "held = [lib.BUFFERS]; held[0]['weights'][0] = 7")
+    run(LOAD, "assert held[0]['weights'][0] == 7")
+    run(SAVE + SAVE, "held = [lib.BUFFERS]; held[0]['weights'][0] = 7")
+    run(LOAD, "assert held[0] is lib.BUFFERS and held[0]['weights'][0] == 7")
+
+
+def test_copy_of_a_modified_object_is_inexact(run):
+    run("""
+        import sample_library as lib
+        from reitos.state.objects import findings
+        ns["native"] = lib.NATIVE
+        def causes():
+            with open("image", "w+b") as f, findings.collecting() as found:
+                Changes(ns).save(reitos.state.collect(ns), ambient.capture(), f.fileno())
+                return [cause for _, cause in found.inexact.values()]
+        assert causes() == []
+        lib.NATIVE["folder"] = "a"
+        assert causes() == ["dict becomes a separate copy of sample_library.NATIVE"], causes()
+        """)
 
 
 def test_replaced_object_is_still_the_imported_one(round_trip):

@@ -272,6 +272,11 @@ class Handlers:
         where = baseline.reference(v, self.examination)
         if where is None and str(self.variable).startswith(LIBRARY_PREFIX):
             where = baseline.constant_reference(v)
+        # A library's own frames reach registries that it has filled and only reads, as Hydra's do.
+        if where is None and baseline.is_modified(v) and id(v) in map(id, list(self.live.values())):
+            is_named = solid_base(type(v)) is object and id(v) in (singletons(type(v)) or ())
+            if not is_named:  # plain() and with_reducer() save a singleton as a reference
+                findings.report_inexact(v, f"becomes a separate copy of {'.'.join(baseline.path_of(v))}")
         return where and (AS_GLOBAL, *where)
 
     def substitute(self, v, error, owners, trail, name, path, lost):

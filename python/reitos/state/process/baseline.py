@@ -13,6 +13,7 @@ import ast
 import collections
 import contextvars
 import functools
+import gc
 import keyword
 import random
 import sys
@@ -36,6 +37,7 @@ MAPPINGS = DICT, SLOTS, ATTRIBUTES
 KINDS = {dict: DICT, collections.OrderedDict: DICT, collections.defaultdict: DICT, list: LIST, set: SET,
          collections.deque: DEQUE}
 WEAK = weakref.WeakKeyDictionary, weakref.WeakValueDictionary, weakref.WeakSet
+ARRAYS = ("builtins", "bytearray"), ("numpy", "ndarray"), ("torch", "Tensor")
 CONTENTS_MAX = 5000  # objects inspected to decide whether a reference loses nothing
 
 Items = tuple[Any, ...]  # keys and values alternate in a mapping
@@ -43,13 +45,15 @@ Items = tuple[Any, ...]  # keys and values alternate in a mapping
 
 @dataclass
 class Change:
-    """A watched object that has changed at least once outside an import."""
+    """A watched object that has changed at least once outside an import, or whose data may have."""
 
     target: Any
     before: Items
     entries: dict[str, Any] | None = None  # library_state.py's; None after each further change
     guards: dict[str, Any] = field(default_factory=dict)  # likewise; valid as long as `entries` is
     workers: list[str] = field(default_factory=list)  # likewise: paths of unsaved threads and pools
+    is_state: bool = False  # likewise: the latest entries were more than caches
+    saves_data: bool = False  # its unwatched data counts as changed; see include_data()
 
 
 @dataclass
@@ -60,6 +64,7 @@ class Baseline:
     generators: list[tuple[random.Random, Any]] = field(default_factory=list)  # with their initial states
     references: dict[int, tuple[str, str] | None] = field(default_factory=dict)
     imported_names: dict[str, set[str]] = field(default_factory=dict)  # by module that is not installed
+    pending: set[int] = field(default_factory=set)  # ids of objects whose data only the next save includes
     has_begun: bool = False
     on_import: Callable[[], None] = lambda: None
 
@@ -196,6 +201,7 @@ def begin(on_import: Callable[[], None]) -> None:
     on_import()
     import_hooks.call_overdue()
     state.changes.clear()
+    state.references.clear()
     state.context_before_import = contextvars.Context()
     absorb()
 
@@ -285,10 +291,49 @@ class Examination:
     unwatched: dict[int, Any] = field(default_factory=dict)  # likewise, does not
 
 
+def is_unwatched_data(v: Any) -> bool:
+    """Whether `v` is an array or a plain container whose changes a poll misses, or a tuple that holds one."""
+    if is_a(v, tuple):
+        return any(map(is_unwatched_data, tuple.__iter__(v)))
+    return (type(v) in KINDS or class_name(type(v)) in ARRAYS) and not _state.watch_node(v)
+
+
+def include_data(contents: list[Any]) -> bool:
+    """Makes the unwatched data in these objects library state. Returns whether the current save has it all."""
+    if not any(map(is_unwatched_data, contents)):
+        return True
+    for item in filter(_state.watch_node, contents):
+        change = state.changes.get(id(item)) or Change(item, _state.watch_items(item))
+        if not change.saves_data and any(map(is_unwatched_data, change.before)):
+            change.saves_data, change.entries = True, None
+            state.changes[id(item)] = change
+            state.pending.add(id(item))
+    return state.pending.isdisjoint(map(id, contents))
+
+
+def prepare_references(values: list[Any]) -> None:
+    """Examines the libraries' objects among the variables' values. Call it before collecting library state.
+
+    The encoder finds those that lie deeper too late for its own save, which has a copy if they hold data.
+    """
+    for v in filter(_state.watch_node, values):
+        if not is_a(v, (type, types.ModuleType)):
+            reference(v, Examination())  # a shared one would end the search at an object that is pending
+    if state.pending:
+        state.pending.clear()
+        state.references = {key: where for key, where in state.references.items() if where}
+
+
+def is_modified(v: Any) -> bool:
+    """Whether the items or attributes of `v` are library state, so that a copy would soon differ from it."""
+    changes = (state.changes.get(id(part)) for part in (v, _state.watch_child(v, None)))
+    return any(change and change.is_state for change in changes)
+
+
 def is_fully_watched(v: Any, known: Examination) -> bool:
-    """Whether a poll sees every change to `v`. It would miss one to an array in it, for example."""
+    """Whether library state has every change to `v`. It would miss one to a native object, for example."""
     if id(v) not in known.watched:
-        if contents := watched_contents(v, known):
+        if (contents := watched_contents(v, known)) and include_data(contents):
             known.watched.update(zip(map(id, contents), contents))
         else:
             known.unwatched[id(v)] = v
@@ -296,7 +341,7 @@ def is_fully_watched(v: Any, known: Examination) -> bool:
 
 
 def watched_contents(v: Any, known: Examination) -> list[Any] | None:
-    """`v` and all that it leads to; None if a poll misses a part."""
+    """`v` and all that it leads to; None if a poll misses a part that is not plain data."""
     found, seen = [v], {id(v)}
     for item in found:
         if id(item) in known.unwatched:
@@ -308,7 +353,9 @@ def watched_contents(v: Any, known: Examination) -> list[Any] | None:
         elif _state.watch_node(item):
             change, attributes = state.changes.get(id(item)), _state.watch_child(item, None)
             inner = (*(change.before if change else _state.watch_items(item)), attributes)
-        elif is_constant_type(type(item)):
+        elif type(item) in KINDS:
+            inner = tuple(gc.get_referents(item))
+        elif is_constant_type(type(item)) or is_unwatched_data(item):
             continue
         else:
             return None

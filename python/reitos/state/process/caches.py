@@ -279,7 +279,11 @@ def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str
     constant = is_a(v, CONSTANTS)
     if is_from(POOLS, v) and any(stores_arguments(code, name) for code in codes_using(name, module, owner)):
         return STATE
-    if PYTHONS_NAME.match(name) or is_resource(v) or is_lazy_import(owner, name, before, v):
+    # An instance's own attribute may look like one of Python's, as yacs's `__immutable__` does.
+    may_be_special = before is ABSENT or is_a(owner, (type, types.ModuleType))
+    if may_be_special and PYTHONS_NAME.match(name):
+        return CACHE
+    if is_resource(v) or is_lazy_import(owner, name, before, v):
         return CACHE
     if name in set_names:
         return STATE

@@ -144,10 +144,10 @@ def note_original(module: str, owner: Any, name: str, value: Any) -> None:
         originals[where] = value
 
 
-def attribute_entries(owner: Any, change: Change, now: Items) -> Iterator[tuple[str, Entry]]:
+def attribute_entries(owner: Any, change: Change, before: Items, now: Items) -> Iterator[tuple[str, Entry]]:
     """Also fills `change.guards` and `change.workers`."""
     module, path = baseline.path_of(owner)
-    changed, removed = difference(DICT, change.before, now)
+    changed, removed = difference(DICT, before, now)
     old, change.guards, change.workers = baseline.by_identity(DICT, change.before), {}, []
     for name, v in (*changed, *((name, ABSENT) for name in removed)):
         if type(name) is not str:
@@ -230,9 +230,12 @@ def entries_of(change: Change) -> dict[str, Entry]:
     if weak:
         is_contents = change.target is vars(weak[0]).get("data")
         return dict(weak_entries(weak[0], kind, change.before, now)) if is_contents else {}
+    before = change.before
+    if change.saves_data:  # it may have changed in place, so it must differ from the baseline
+        before = tuple(ABSENT if baseline.is_unwatched_data(v) else v for v in before)
     if kind in (ATTRIBUTES, SLOTS):
-        return dict(attribute_entries(parent if kind == ATTRIBUTES else change.target, change, now))
-    return dict(container_entries(change.target, kind, change.before, now))
+        return dict(attribute_entries(parent if kind == ATTRIBUTES else change.target, change, before, now))
+    return dict(container_entries(change.target, kind, before, now))
 
 
 def initial_value(variable: contextvars.ContextVar[Any]) -> Any:
@@ -328,6 +331,7 @@ def collect() -> dict[str, Entry]:
         if change.entries is None:
             where = ".".join(baseline.path_of(change.target))
             change.entries = capture_setting(STATE + where, entries_of, change) or {}
+            change.is_state = any(name.startswith(STATE) for name in change.entries)
         add_entries(found, change.entries)
         guards.update(change.guards)
     if guards:

@@ -498,7 +498,9 @@ def in_libraries(namespace):
 
 def collect(namespace, shell):
     """A dict, as of names. A kind of setting that cannot be read is left out, and the restore names it."""
-    found = dict(itertools.chain(made(namespace), variables(), in_libraries(namespace)))
+    found = dict(itertools.chain(made(namespace), variables()))
+    capture_setting("library state", baseline.prepare_references, [*namespace.values(), *found.values()])
+    found.update(in_libraries(namespace))
     capture_setting("assignments to modules and classes", found.update, patches.patched(namespace))
     capture_setting("handlers of logs and signals", found.update, handlers())
     capture_setting("open figures", found.update, figures())
