@@ -293,6 +293,29 @@ def test_change_that_no_way_takes_stops_a_long_training(cli, seconds):  # noqa: 
     assert ("Starting from the beginning" in done.err) == (not seconds), done.err
 
 
+@pytest.mark.parametrize("name, is_rebuilt", [("training", False), ("width", True)])
+def test_attribute_that_unpickling_resets_does_not_stop_a_training(cli, name, is_rebuilt):  # noqa: F811
+    """The layer is like those of einops, whose __setstate__() calls the constructor."""
+    (cli.home / "site-packages/layers.py").write_text(textwrap.dedent("""
+        class Layer:
+            def __init__(self): self.training, self.width = True, True
+            def __getstate__(self): return {"version": 1}
+            def __setstate__(self, state): self.__init__()
+        """))
+    kill(cli, f"""
+        import layers
+        model, layer = Model(), layers.Layer()
+        layer.{name} = False
+        for count in range(12):
+            loss = model.step() + layer.{name}
+            cues(count)
+        print("result", layer.{name})
+        """, WHOLE)
+    done = cli(*RUN)
+    assert done.out.startswith("step 7\n") and results(done.out) == ["result False"], done.err
+    assert ("Running the set-up again" in done.err) == is_rebuilt, done.err
+
+
 def test_clean_up_after_an_error_takes_no_savepoint(cli):  # noqa: F811
     kill(cli, """
         model = Model()

@@ -121,6 +121,12 @@ def test_hdf5_is_flushed_by_a_savepoint_without_a_variable(kernel):
     assert run_all(kernel, ["print(h5py.File('a.h5')['x'][:])"]) == ["[1 2]\n"]
 
 
+def test_hdf5_file_that_is_read_in_swmr_mode_is_opened_again(kernel):
+    crash_after(kernel, "import h5py\nwith h5py.File('a.h5', 'w', libver='latest') as first: first['x'] = [7]",
+                "file = h5py.File('a.h5', 'r', swmr=True); column = file['x']")
+    assert run_all(kernel, ["print(column[:], file.mode, file.swmr_mode)"]) == ["[7] r True\n"]
+
+
 def test_failed_flush_is_reported_once(kernel):
     run_all(kernel, ["""import h5py, io
 class Disk(io.BytesIO):

@@ -27,7 +27,7 @@ from reitos.autosave.frames.constants import Constants
 from reitos.autosave.frames.position import Position, Resumption, repeats_command, waits_for_command
 from reitos.autosave.planning import report
 from reitos.autosave.planning.changes import ChangePlan, Kind, words_in
-from reitos.autosave.records import markers
+from reitos.autosave.records import markers, ways
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.fork_point import ForkPoint
 from reitos.autosave.records.savepoint import SavedCell
@@ -90,6 +90,14 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
     return running, [losses.with_name(note, VARIABLE, "a local variable") for note in notes]
 
 
+def _prefers_set_up(checkout: Checkout, autosave: Autosave) -> bool:
+    """Returns whether an inexact restore should fail, so that an unattended training takes its next way."""
+    if not checkout.host.is_script or not autosave.trains or autosave.fork or autosave.is_earlier:
+        return False
+    answers_given = continue_options.APPLY, continue_options.INEXACT, continue_options.KEPT
+    return ways.is_allowed(continue_options.REBUILD) and continue_options.chosen().isdisjoint(answers_given)
+
+
 def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int,
                      plan: ChangePlan) -> tuple[SavedCell, list[str]]:
     """Some differences show only once an object is rebuilt. Between statements, they only cause a notice."""
@@ -99,6 +107,8 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int,
         inexact = autosave.inexact
         if not inexact and running.frames and code_of(autosave.where) != "place-before-line":
             inexact = Needs(running.frames, checkout.host.namespace, found, []).find_inexact()
+            if inexact and _prefers_set_up(checkout, autosave):
+                raise NotResumable(message("loops-not-restored", why=inexact))
     file_guard.check_exactness(plan, inexact or autosave.caveat)
     return running, notes
 

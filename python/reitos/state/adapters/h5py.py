@@ -23,6 +23,7 @@ adapter.needs("h5py._objects", "phil")
 adapter.needs("h5py._hl.base", "HLObject")
 
 KIND = "open HDF5 file"
+SWMR_READ = "r swmr"  # as a mode: another process may be writing the file
 # Path, name, mode, libver, chunk cache, and the number of the handle among those of the file.
 Location = tuple[str, str, str, tuple[str, str], tuple[Any, ...], int]
 
@@ -71,15 +72,16 @@ def location_of(identifier: Any) -> Location:
     if not identifier.valid:
         raise Unsaveable(stored_reason("unsaved-closed-hdf5"))
     file = h5py.File(identifier)
-    if file.driver != "sec2" or file.swmr_mode:
-        if file.swmr_mode:
-            raise Unsaveable(stored_reason("unsaved-hdf5-swmr", kind=KIND, path=file.filename))
+    if file.swmr_mode and file.mode != "r":
+        raise Unsaveable(stored_reason("unsaved-hdf5-swmr", kind=KIND, path=file.filename))
+    if file.driver != "sec2":
         raise Unsaveable(stored_reason("unsaved-hdf5-driver", kind=KIND, path=file.filename,
                                        driver=file.driver))
     path = os.readlink(f"/proc/self/fd/{file.id.get_vfd_handle()}")
     native_files.require_reopenable(KIND, path, file.mode != "r")
     cache = file.id.get_access_plist().get_cache()[1:]
-    return path, file.filename, file.mode, file.libver, cache, number_of(path, file.id.id)
+    mode = SWMR_READ if file.swmr_mode else file.mode
+    return path, file.filename, mode, file.libver, cache, number_of(path, file.id.id)
 
 
 def name_of(identifier: Any, location: Location) -> bytes | None:
@@ -120,15 +122,15 @@ def open_file(location: Location) -> Any:
         return h5py.File(live.id)
     native_files.require_present("HDF5 file", path)
     try:
-        return h5py.File(name if os.path.realpath(name) == path else path, mode, libver=libver,
-                         rdcc_nslots=slots, rdcc_nbytes=size, rdcc_w0=preemption)
+        return h5py.File(name if os.path.realpath(name) == path else path, mode.split()[0], libver=libver,
+                         swmr=mode == SWMR_READ, rdcc_nslots=slots, rdcc_nbytes=size, rdcc_w0=preemption)
     except OSError as error:
         raise OSError(f"the HDF5 file {path} cannot be opened: {error}") from None
 
 
 def reopen(location: Location, name: bytes | None) -> Any:
     path, _, mode, *_, number = location
-    if native_files.is_trial and mode != "r":
+    if native_files.is_trial and mode == "r+":
         return substitutes.Lost(path, KIND)
     file = open_file(location)
     _numbers.setdefault(path, {})[file.id.id] = number

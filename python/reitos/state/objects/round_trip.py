@@ -44,6 +44,7 @@ DISPLAYS = {("rich.console", "Console"), ("rich.progress", "Progress"), ("rich.l
 BAR = "tqdm.std", "tqdm"  # likewise, unless it also holds the data of a loop
 BOOKKEEPING = re.compile(r"^_+(cache|memo)_(hits|misses|info|stats|size|count)$")
 PROTOCOLS = {"__call__", "__iter__", "__next__", "__getitem__", "__getattr__", "__enter__", "__index__"}
+MODE = "training"  # of a layer, which a __setstate__() that calls the constructor resets
 COMPARED_DEPTH = 4
 FIELDS_MAX = 200  # a longer container in a reducer's result is data, not a list of attributes
 
@@ -284,8 +285,8 @@ def complete(v: object, variable: str, kind: str, recorded: Record, assigned: Co
             attributes.assign(v, name, saved)
         elif is_blank(saved) or not differs(saved, now) or are_tokens(name, saved, now):
             continue
-        elif type(saved) is type(now) and lookup(type(saved), "dtype"):  # rounded or normalized
-            attributes.assign(v, name, saved)
+        elif type(saved) is type(now) and (name == MODE or lookup(type(saved), "dtype")):
+            attributes.assign(v, name, saved)  # an array was rounded or normalized
         else:
             lost.append(name)
     _report(v, [name for name in lost if name in data])  # the save has judged the others
