@@ -637,6 +637,8 @@ class Autosaver:
         from reitos.autosave.continuing.corrections.suspended import LoadAgain
         self._export_answer()
         self._recovery.withdraw_notice()
+        # The first savepoint after a rebuild must already know which loop trains.
+        cell.rebuilding.loaded.subscribe(observe_optimizer_steps)
         self._output = ContinuedOutput(self._host, self._notices, self._transcript,
                                        self._request_part("metadata"), self._command.source_note)
         policy = self._policy(self._command, self._request_part("metadata"))

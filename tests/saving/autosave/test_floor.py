@@ -249,6 +249,20 @@ def test_run_on_the_floor_passes_its_validations(cli):  # noqa: F811
     assert last.out.startswith("step 13\n") and "left out" not in last.err, last.err
 
 
+def test_rebuilt_run_observes_its_optimizer_before_later_savepoints(cli):  # noqa: F811
+    kill_training(cli, """
+        import sys, types
+        mock = sys.modules["torch.optim.optimizer"] = types.ModuleType("mock")
+        mock._global_optimizer_post_hooks = {}
+        del mock
+        model = Model()
+        for count in range(12):
+            loss = model.step(0)
+        print("result", len(sys.modules["torch.optim.optimizer"]._global_optimizer_post_hooks))
+        """)
+    assert results(cli(*RUN).out) == ["result 1"]
+
+
 SETTINGS = """
     def main():
         model, total, rate = Model(), 0, 1
