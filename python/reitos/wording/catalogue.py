@@ -581,7 +581,7 @@ TEXTS = {
     "outer-variable-not-saved": "{function}() on line {line} now reads {name} of the code around it, which the savepoint lacks",
     "outputs-accepted": "Changed since the savepoint, and accepted: {files}.",
     "outputs-not-returned": "Files NOT returned to the savepoint, because another program has changed or deleted them: {files}.",
-    "outputs-replaced": "Files from before the savepoint have changed: {files}. Put them back, or accept them as they are.",
+    "outputs-replaced": "Files from before the savepoint have changed: {files}. Put them back, or accept them as they are. If a later run has replaced them, it has kept them in .after-savepoint.",
     "overwritten-value-kept": "The variable {name} keeps its saved value, which may come from an assignment that you have removed.",
     "packages-changed": "Packages changed after they were imported: {packages}. Objects that the old version created may not work; run their cells again.",
     "packages-differ": "The run used other packages than this machine has: {packages}. To install them, run `{command}`",

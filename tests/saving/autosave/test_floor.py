@@ -313,7 +313,7 @@ def test_attribute_that_unpickling_resets_does_not_stop_a_training(cli, name, is
     (cli.home / "site-packages/layers.py").write_text(textwrap.dedent("""
         class Layer:
             def __init__(self): self.training, self.width = True, True
-            def __getstate__(self): return {"version": 1}
+            def __getstate__(self): return dict(vars(self))
             def __setstate__(self, state): self.__init__()
         """))
     kill(cli, f"""
