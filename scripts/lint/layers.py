@@ -176,7 +176,7 @@ PYTHON_ALLOWED = {
     "isolation": "modules",
     "pool": "modules",
     "state/common": "modules analysis",
-    "state/pytorch": "modules state/common",
+    "state/pytorch": "modules analysis state/common",
     "state/process": "modules analysis state/common state/pytorch",
     "state/frames": "modules analysis state/common",
     "state/objects": "modules analysis state/common state/pytorch state/frames state/process",

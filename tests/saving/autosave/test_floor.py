@@ -311,9 +311,12 @@ def test_change_that_no_way_takes_stops_a_long_training(cli, seconds):  # noqa: 
 def test_attribute_that_unpickling_resets_does_not_stop_a_training(cli, name, is_rebuilt):  # noqa: F811
     """The layer is like those of einops, whose __setstate__() calls the constructor."""
     (cli.home / "site-packages/layers.py").write_text(textwrap.dedent("""
+        import select
         class Layer:
-            def __init__(self): self.training, self.width = True, True
-            def __getstate__(self): return dict(vars(self))
+            def __init__(self):
+                self.training = self.width = True
+                self._cache = select.poll()  # it cannot be saved, so the reducer is used
+            def __getstate__(self): return {"version": 1}
             def __setstate__(self, state): self.__init__()
         """))
     kill(cli, f"""
@@ -328,6 +331,22 @@ def test_attribute_that_unpickling_resets_does_not_stop_a_training(cli, name, is
     done = cli(*RUN)
     assert done.out.startswith("step 7\n") and results(done.out) == ["result False"], done.err
     assert ("Running the set-up again" in done.err) == is_rebuilt, done.err
+
+
+def test_training_whose_library_object_would_be_copied_is_rebuilt(cli):  # noqa: F811
+    (cli.home / "site-packages/options.py").write_text("import array\nSHARED = {'native': array.array('i')}\n")
+    kill(cli, """
+        import options
+        from options import SHARED
+        model = Model()
+        for count in range(12):
+            loss = model.step()
+            SHARED["steps"] = SHARED.get("steps", 0) + 1
+            cues(count)
+        print("result", options.SHARED["steps"], SHARED is options.SHARED)
+        """, WHOLE)
+    done = cli(*RUN)
+    assert done.out.startswith("step 7\n") and results(done.out) == ["result 12 True"], done.err
 
 
 def test_clean_up_after_an_error_takes_no_savepoint(cli):  # noqa: F811

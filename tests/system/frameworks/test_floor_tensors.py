@@ -6,6 +6,7 @@ import subprocess
 from cli import BUILD
 
 from cuda_double import ML_PYTHON
+from waiting import scaled
 
 # No tensor with seven elements can be made or filled. It prints the outcome for each place of such a tensor.
 PROGRAM = """
@@ -66,7 +67,7 @@ print(json.dumps({
 
 
 def test_only_learned_tensors_fail_the_floor(tmp_path):
-    output = subprocess.check_output([ML_PYTHON, "-c", PROGRAM], cwd=tmp_path, timeout=300,
+    output = subprocess.check_output([ML_PYTHON, "-c", PROGRAM], cwd=tmp_path, timeout=scaled(300),
                                      env={"PYTHONPATH": str(BUILD / "python"), "HOME": str(tmp_path)})
     assert json.loads(output) == {
         "made by the set-up": "The saved state of `preview` was not loaded.",

@@ -256,7 +256,7 @@ def keep_fresh(v: object, recorded: Record, fresh: Attributes) -> Record:
     data, others, dropped = recorded
     now = attributes.snapshot(v)
     for name in data.keys() & fresh.keys():
-        if now.get(name, ABSENT) is fresh[name]:
+        if now.get(name, ABSENT) is fresh[name] or not differs(data[name], fresh[name]):
             attributes.assign(v, name, data[name])
     for name in fresh.keys() & {*others, *dropped}:
         if name in dropped or is_blank(now.get(name)):

@@ -69,6 +69,7 @@ class Rebuilding:
         self._namespace = context.namespace
         self._schedule = context.schedule
         self._forget_image = forget_image  # makes the next save encode all variables
+        self._is_script = context.host.is_script
         self.is_possible = context.host.is_script and ways.is_allowed(REBUILD)
         self.keeps_gaps = False  # the next savepoint has placeholders for the objects that it cannot save
         self.wants_repeat = False  # the last save has found that the cell must save again, in the other way
@@ -241,6 +242,8 @@ class Rebuilding:
                 obstacle = needs.find_inexact()
         elif not self._required:  # no object is lacking any more, so the next savepoint is an ordinary one
             self.keeps_gaps = False
+        if obstacle and self._prefers_set_up(obstacle, needs.levels):
+            gaps, obstacle = gaps or Gaps(obstacle), None
         if gaps and self._worker_obstacle:
             if self._may_omit_workers(needs.levels):
                 from reitos.autosave.saving.gaps import kinds
@@ -257,6 +260,16 @@ class Rebuilding:
             self._code.passes_any_call &= gaps is not None
             self._blocked_since = None
         return obstacle
+
+    def _prefers_set_up(self, obstacle: str, levels: list[Level]) -> bool:
+        """Returns whether a savepoint that would be restored inexactly is to be rebuilt instead.
+
+        A script would otherwise start over. One whose training can be restored waits for an exact savepoint.
+        """
+        if code_of(obstacle) != "value-inexact" or not self._is_script or not self.is_possible:
+            return False
+        has_restorable = self.has_saved_training and not self._execution.gaps
+        return not has_restorable and self.trains(levels)
 
     def _would_discard_training(self) -> bool:
         """Returns whether rebuilding this savepoint would repeat more work than continuing from the last."""
