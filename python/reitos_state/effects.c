@@ -16,6 +16,7 @@ static PyObject *gate;          /* function, or NULL */
 static PyObject *write_watcher; /* function, or NULL */
 static PyObject *read_watcher;  /* function, or NULL */
 static PyObject *code_watcher;  /* function, or NULL */
+static PyObject *host_watcher;  /* function, or NULL */
 
 static _Thread_local bool is_muted;
 
@@ -152,6 +153,15 @@ static int report_write(const char *event, PyObject *args)
     return result ? 0 : -1;
 }
 
+static int report_connection(PyObject *args)
+{
+    PyObject *called = Py_NewRef(host_watcher); /* another thread may replace it */
+    PyObject *result = PyObject_CallObject(called, args);
+    Py_DECREF(called);
+    Py_XDECREF(result);
+    return result ? 0 : -1;
+}
+
 static bool runs_users_module(PyObject *args)
 {
     if (PyTuple_GET_SIZE(args) != 1 || !PyCode_Check(PyTuple_GET_ITEM(args, 0)))
@@ -264,6 +274,9 @@ static int hook(const char *event, PyObject *args, void *arg)
         return 0; /* sys.* */
     if (write_watcher && report_write(event, args) < 0)
         return -1;
+    if (host_watcher && !is_muted && !strcmp(event, "socket.connect") &&
+        report_connection(args) < 0)
+        return -1;
     if (!notes || removes_entry(event, args))
         return 0;
     note(event, args);
@@ -310,6 +323,12 @@ PyObject *state_watch_compilations(PyObject *self, PyObject *function)
 {
     (void)self;
     return put(&code_watcher, function) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+PyObject *state_watch_connections(PyObject *self, PyObject *function)
+{
+    (void)self;
+    return put(&host_watcher, function) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
 PyObject *state_gate(PyObject *self, PyObject *function)

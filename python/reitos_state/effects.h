@@ -31,6 +31,10 @@ PyObject *state_watch_reads(PyObject *self, PyObject *function);
  * is about to be assigned. None: no longer. */
 PyObject *state_watch_compilations(PyObject *self, PyObject *function);
 
+/* _state.watch_connections(function): function(socket, address) is called on the acting thread
+ * before a socket connects, unless that thread is muted. None ends that. */
+PyObject *state_watch_connections(PyObject *self, PyObject *function);
+
 /* _state.gate(function): it is called with each code object before exec() or eval() runs it, a
  * cell's own among them, and with None when somebody asks for a frame. What it raises ends that.
  * None: no longer. */

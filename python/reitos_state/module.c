@@ -728,6 +728,8 @@ static PyMethodDef methods[] = {
     {"watch_reads", state_watch_reads, METH_O, "watch_reads(function): see effects.h"},
     {"watch_compilations", state_watch_compilations, METH_O,
      "watch_compilations(function): see effects.h"},
+    {"watch_connections", state_watch_connections, METH_O,
+     "watch_connections(function): see effects.h"},
     {"signal_thread_faults", state_signal_thread_faults, METH_VARARGS,
      "signal_thread_faults(number): see faults.h"},
     {"prepare_restart", state_prepare_restart, METH_VARARGS,

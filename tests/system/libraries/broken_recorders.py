@@ -230,6 +230,17 @@ def _():
         return run.step
 
 
+@use("mlflow", "adapters.mlflow:_marks")
+def _():
+    from mlflow.entities import Metric
+    from mlflow.store.tracking.rest_store import RestStore
+    sent = []
+    store = RestStore(None)
+    store._call_endpoint = lambda _, body: sent.append(body)
+    store.log_metric("run", Metric("loss", 1, 2, 3))
+    return sent
+
+
 @use("keras", "adapters._keras_batches:follow", environment="tensorflow")
 def _():
     import keras

@@ -11,6 +11,7 @@ ADAPTERS = REPO / "python/reitos/state/adapters"
 NEWEST_ENVIRONMENTS = "libraries", "tensorflow", "trainers", "objects", "ml"
 DISTRIBUTIONS = {"bs4": "beautifulsoup4", "cupy": "cupy-cuda12x", "cv2": "opencv-python-headless",
                  "faiss": "faiss-cpu", "google": "google-auth", "llama_index": "llama-index-core",
+                 "mlflow": "mlflow-skinny",
                  "PIL": "pillow", "sklearn": "scikit-learn", "tensorflow": "tensorflow-cpu",
                  "pygame": "pygame-ce", "xgboost": "xgboost-cpu", "zmq": "pyzmq"}
 

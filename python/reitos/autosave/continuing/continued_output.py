@@ -7,6 +7,8 @@ import os
 import time
 from typing import Any
 
+from reitos import _state
+from reitos.autosave.continuing.repeated_requests import RepeatedRequests
 from reitos.autosave.frames import displays
 from reitos.autosave.frames.transcript import Transcript, display_id_of, widget_of
 from reitos.autosave.saving.timeline.savepoints import Autosave
@@ -40,6 +42,7 @@ class ContinuedOutput:
 
     def __init__(self, host: Host, notices: Notices, transcript: Transcript | None,
                  metadata: dict[str, Any], source_note: str) -> None:
+        self.requests = RepeatedRequests()
         self._notices = notices
         self._source_note = source_note
         self._transcript, self._metadata = transcript, metadata
@@ -131,8 +134,11 @@ class ContinuedOutput:
             self._publish_heading("update_display_data")
         if is_warning or not (self._report or self._heading):
             self._notices.show(text, is_warning)
+        self.requests.report(self._notices)
 
     def end(self) -> None:
+        _state.watch_connections(None)
+        self.requests.report(self._notices)
         self._stop_filtering()
         deviations.clear()
         late_checks.current.trains = False  # a later cell's loader must report for itself

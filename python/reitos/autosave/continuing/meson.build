@@ -7,6 +7,7 @@ module_files = files(
   'file_guard.py',
   'load_failures.py',
   'loader_replay.py',
+  'repeated_requests.py',
   'spared_work.py',
 )
 foreach f : module_files

@@ -2,7 +2,8 @@
 
 A restore builds a closed run, which knows its name, configuration and summary, and contacts nobody. The first
 call that needs the helper resumes the run with wandb.init(), and raises whatever that raises. wandb itself says
-when: it calls wandb._attach() for a run that has come from another process.
+when: it calls wandb._attach() for a run that has come from another process. A Repetition then leaves out the
+rows that an earlier attempt has already logged.
 
 Before a migration, each open run is finished, so that the helper delivers its rows, and becomes a closed one.
 """
@@ -10,6 +11,7 @@ Before a migration, each open run is finished, so that the helper delivers its r
 from __future__ import annotations
 
 import importlib
+import json
 import os
 import sys
 import threading
@@ -18,8 +20,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from reitos.adapters import Adapter
+from reitos.state.adapters import _wandb_files as files
 from reitos.state.adapters import _wandb_versions as versions
+from reitos.state.adapters._measurements import TIMING
 from reitos.state.common import departure, native_files
+from reitos.state.common.notices import warned
 from reitos.state.common.plain_data import plain
 from reitos.state.objects.field_rules import FieldRule
 from reitos.state.process import secret_values
@@ -40,6 +45,8 @@ ROWS = adapter.patch("wandb.sdk.interface.interface_shared.InterfaceShared._publ
                      "Records the row that log() has not committed yet, which only the helper knows.")
 FLUSHES = adapter.patch("wandb.sdk.wandb_init._WandbInit.set_sync_dir_suffix",
                         "Has a run's file flushed five times a second, so that a crash loses no logged step.")
+REPEATS = adapter.patch("_publish_partial_history and deliver_history_step of a restored run's interface",
+                        "While steps are repeated, leaves out the rows that the run already has.")
 ATTACH = adapter.patch("wandb._attach", "After a restore, resumes the run on its first use.")
 
 # wandb.run, wandb.log and the like are ordinary library state.
@@ -48,6 +55,7 @@ adapter.process_state("wandb.sdk", "wandb.analytics", "wandb.errors", "wandb.api
                       "wandb.proto", "handlers of logger wandb")
 
 RUN = "wandb.sdk.wandb_run"
+PROTOCOL = "wandb.proto.wandb_internal_pb2"
 # A closed run answers these itself.
 PASSIVE = {"config", "config_static", "disabled", "display", "entity", "group", "id", "job_type", "name",
            "notes", "offline", "path", "project", "project_url", "resumed", "settings", "start_time",
@@ -289,7 +297,7 @@ def reopen(run: Any) -> None:
     bind(run, config, _metrics[config])
     bind_summary(run, run._summary_get_current_summary_callback, run._summary_update_callback)
     config.persist()  # the server's copy may be older
-    record = importlib.import_module("wandb.proto.wandb_internal_pb2").MetricRecord
+    record = sys.modules[PROTOCOL].MetricRecord
     for metric in _metrics[config]:
         versions.interface_of(run)._publish_metric(record.FromString(metric))
     summary.update(closed.summary)
@@ -297,17 +305,95 @@ def reopen(run: Any) -> None:
 
 
 def advance(run: Any, step: int, open_row: Sequence[bytes]) -> None:
-    """An offline run starts at step 0 again. A server may be ahead, and cannot go back."""
-    current = run.step
-    setattr(run, versions.step_attribute(run), max(step, current))
-    if step > current:
-        versions.interface_of(run).publish_partial_history(run=run, data={}, user_step=step, step=step,
-                                                           flush=False)
-    if open_row and step >= current:
-        protocol = importlib.import_module("wandb.proto.wandb_internal_pb2")
-        request = protocol.PartialHistoryRequest(item=map(protocol.HistoryItem.FromString, open_row))
-        request.step.num, request.action.flush = step, False
-        versions.interface_of(run)._publish_partial_history(request)
+    """Makes an open run go on at the saved step, although an earlier attempt may have logged further ones."""
+    interface = versions.interface_of(run)
+    if earlier := vars(interface).get("_publish_partial_history"):
+        earlier.uninstall()
+    protocol = sys.modules[PROTOCOL]
+    # The helper of a resumed run takes over the server's step only with its first request.
+    interface._publish_partial_history(protocol.PartialHistoryRequest(action={"flush": False}))
+    items = map(protocol.HistoryItem.FromString, open_row)
+    _open_rows[interface] = step, {item.key: item for item in items}
+    repetition = Repetition(run, step)
+    if step < repetition.end:
+        repetition.install(step)
+    else:
+        repetition.send_from(step)
+
+
+class Repetition:
+    """Takes the requests of log() for the steps that the run already has, and leaves out those that are equal.
+
+    The first request that differs, or that is for a new step, ends the repetition, and all others are sent.
+    The earlier values come from the attempts' local files. A row that these lack counts as different.
+    """
+
+    def __init__(self, run: Any, step: int) -> None:
+        self.run, self.interface = run, versions.interface_of(run)
+        self.counter = versions.step_attribute(run)
+        self.accepted = run.step  # the helper ignores lower steps; it starts an offline run at 0 again
+        self.rows: dict[int, files.Row] = {}
+        if run.offline or step < self.accepted:
+            with REPEATS.recording():
+                self.rows = files.read_rows(run._settings, step)
+        # Rows that are only in the file of an online run have not reached the server.
+        self.end = max(self.accepted, max(self.rows, default=-1) + 1 if run.offline else 0)
+
+    def install(self, step: int) -> None:
+        setattr(self.run, self.counter, step)
+        REPEATS.replace(self.interface, "_publish_partial_history", self)
+        REPEATS.replace(self.interface, "deliver_history_step", lambda: self)
+
+    def uninstall(self) -> None:
+        for name in "_publish_partial_history", "deliver_history_step":
+            vars(self.interface).pop(name, None)
+        setattr(self.run, self.counter, self.accepted)
+
+    def wait_or(self, timeout: float) -> Repetition:
+        """Stands in for the helper's reply to `run.step`."""
+        return self
+
+    @property
+    def step(self) -> int:
+        return int(getattr(self.run, self.counter))
+
+    def __call__(self, request: Any) -> None:
+        has_step = request.HasField("step")
+        step = request.step.num if has_step else self.step
+        if step < self.step:
+            return  # the helper would ignore it in any run
+        with REPEATS.recording():
+            if step < self.end and self.absorb(request, self.rows.get(step, {})):
+                return
+        self.uninstall()
+        start = max(step, self.accepted)
+        is_ignored = has_step and step < start
+        if step < self.end:
+            steps = message("tracker-steps", first=step, last=self.end - 1)
+            warned.emit(message("wandb-steps-kept", steps=steps) if is_ignored
+                        else message("wandb-steps-twice", steps=steps, start=start))
+        if not is_ignored:
+            self.send_from(step)
+        self.interface._publish_partial_history(request)
+
+    def absorb(self, request: Any, earlier: files.Row) -> bool:
+        """Returns whether the earlier row has all values of the request. If so, they reach only the summary."""
+        values = {item.key: json.loads(item.value_json) for item in request.item if item.key != "_timestamp"}
+        for path, value in files.flatten(values).items():
+            is_equal = (path, value) in earlier.items()  # also for NaN, of which json has one object
+            if not is_equal and not (path in earlier and TIMING.search(path[-1])):
+                return False
+        note_row(None, self.interface, request)
+        self.run.summary.update(values)
+        return True
+
+    def send_from(self, step: int) -> None:
+        """Moves the helper to this step, unless it is further on, and sends the step's open row."""
+        open_step, items = _open_rows.pop(self.interface)
+        request = sys.modules[PROTOCOL].PartialHistoryRequest(item=items.values() if open_step == step else ())
+        request.step.num, request.action.flush = max(step, self.accepted), False
+        setattr(self.run, self.counter, request.step.num)
+        self.interface._publish_partial_history(request)
 
 
 # ---- migrating ----

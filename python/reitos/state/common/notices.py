@@ -31,6 +31,8 @@ BOX = ('<div{title} class="reitos-Notice tex2jax_ignore mathjax_ignore" style="b
 COLOURS = {"info": "33, 150, 243", "warning": "245, 124, 0"}
 QUOTED_CODE = re.compile(r"`([^`\n]+)`")
 
+warned: Event[[str]] = Event()  # an adapter's warning from any thread, which is shown at once
+
 
 def _as_html(text: str) -> str:
     return QUOTED_CODE.sub(r"<code>\1</code>", html.escape(text))
@@ -106,6 +108,7 @@ class Notices:
         self.round_due: Event[[]] = Event()  # they can still be updated
         self.round_shown: Event[[]] = Event()
         self.last: Notice | None = None
+        warned.subscribe(lambda text: self.show(text, loud=True))
 
     def tell(self, text: str, loud: bool = False, details: str = "", code: str | None = None) -> None:
         """Shows a notice before the output of the next cell."""

@@ -18,6 +18,9 @@ print(len(mlflow.search_runs()), client.get_run(run.info.run_id).data.params)"""
 
 
 def reply(request, body):
+    if "get-history" in request.path:  # only a continued run asks, and no row follows its savepoint here
+        request.server.requests.remove((request.command, request.path))
+        return {}
     status = json.loads(body or "{}").get("status", "RUNNING")
     info = {"run_id": "1" * 32, "run_name": "remote", "experiment_id": "0", "status": status,
             "lifecycle_stage": "active"}

@@ -28,12 +28,14 @@ def records(path):
             yield Record.FromString(parts)
             parts = b""
 
-def history(run_id):
-    """By step. A continued cell logs the steps since its savepoint again."""
-    rows = [{".".join(item.nested_key) or item.key: json.loads(item.value_json) for item in record.history.item}
-            for path in sorted(glob.glob(f"wandb/offline-run-*/run-{run_id}.wandb"))
+def rows_of(run_id):
+    return [{".".join(item.nested_key) or item.key: json.loads(item.value_json) for item in record.history.item}
+            for path in sorted(glob.glob(f"wandb/*run-*/run-{run_id}.wandb"))
             for record in records(path) if record.HasField("history")]
-    return {row["_step"]: {name: v for name, v in sorted(row.items()) if name[0] != "_"} for row in rows}
+
+def history(run_id):
+    return {row["_step"]: {name: v for name, v in sorted(row.items()) if name[0] != "_"}
+            for row in rows_of(run_id)}
 
 def written(run_id, step):
     if "x_transaction_log_flush_interval" not in wandb.Settings.model_fields:  # it writes only full blocks
@@ -45,10 +47,11 @@ def written(run_id, step):
 
 def final(run_id):
     """In old versions, finish() returns before the file is complete."""
-    deadline, paths = time.monotonic() + 60, glob.glob(f"wandb/offline-run-*/run-{run_id}.wandb")
+    deadline, paths = time.monotonic() + 60, glob.glob(f"wandb/*run-*/run-{run_id}.wandb")
     while not any(record.HasField("exit") for path in paths for record in records(path)):
         assert time.monotonic() < deadline, history(run_id)
         time.sleep(0.05)
+    assert len(rows_of(run_id)) == len(history(run_id)), rows_of(run_id)
     return history(run_id)
 '''
 BUFFERS = {"remark": "may lack the last rows"}
@@ -61,7 +64,10 @@ x = torch.randn(8, 2)
 
 @contextlib.contextmanager
 def server():
-    """Its `requests` are the rows of history, with their offsets. A resumed run asks how many there are."""
+    """A mock of W&B's server, which answers what wandb-core asks when it starts, resumes and uploads a run.
+
+    Its `requests` are the rows of history, with their offsets. A resumed run asks how many there are.
+    """
     rows, runs = [], {}
 
     def reply(request, body):

@@ -103,6 +103,7 @@ class Witnessing:
         """Compares the steps that the cell is about to repeat. Verifier.start() describes the last three."""
         self._verifier = verifier
         self._output = output
+        output.requests.watch(lambda: self.is_repeating)
         verifier.start(is_expected, has_changes, running)
 
     @property

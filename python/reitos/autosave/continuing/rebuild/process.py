@@ -21,6 +21,7 @@ AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "p
                  "sklearn", "torch_options", "jax", "logging", "interpreter", "process", "decimal",
                  *ambient.STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout")
 REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
+PROGRESS = ".loop_progress"  # an adapter's library state of this name replaces what the set-up has made
 
 
 class ProcessState:
@@ -34,7 +35,8 @@ class ProcessState:
             reloaded.keep_new_values(saved.ambient, self._saved)
         self._ambient = saved.ambient
         self._shell = shell
-        self._live = modules.collect(namespace, shell)
+        self._live = {name: value for name, value in modules.collect(namespace, shell).items()
+                      if not name.endswith(PROGRESS)}
         self._changed: dict[str, Any] = {}
 
     def add_to(self, pairing: Pairing) -> None:
