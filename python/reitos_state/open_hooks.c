@@ -20,7 +20,8 @@
 #define IS_IMPORT(type) false
 #endif
 
-static void *observer; /* the handle of libreitos-audit.so, if it was loaded too late to interpose */
+static void
+    *observer; /* the handle of libreitos-audit.so, if it was loaded too late to interpose */
 static int (*next_open)(const char *, int, ...) = open;
 static int (*next_openat)(int, const char *, int, ...) = openat;
 static FILE *(*next_fopen)(const char *, const char *) = fopen;
