@@ -44,6 +44,7 @@ from reitos.state.daemon import sender
 
 TIME_SHARE = 0.25  # of what is left of the stop's time; a step that overruns may take as much again
 NATIVE_CALL_S = 0.5  # after which the timer's thread stops waiting for the main thread to end the process
+SIGNAL_WAIT_S = 10  # another thread may take the signal that ends the process, and this one must not run on
 # A loader forks its workers for each epoch, and connects to them for each batch.
 OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", *audit_events.STARTING} - {"os.fork"}
 WORKERS_MODULE = "multiprocessing.connection"
@@ -155,3 +156,4 @@ class FurtherSteps:
             exit_process, self.exit = self.exit, None
             if exit_process:
                 exit_process()
+                time.sleep(SIGNAL_WAIT_S)
