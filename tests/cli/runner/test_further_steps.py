@@ -182,6 +182,31 @@ def test_further_steps_end_before_a_program(runs):
     assert "Not verified: " in runs.finish()
 
 
+def test_further_steps_end_before_a_pool(runs):
+    extra = "if step == 4:\n    with multiprocessing.Pool(1) as pool: pool.map(os.mkdir, ['made'])\n    del pool"
+    assert runs.stop(program(extra, "import multiprocessing")) == ALL_STEPS[:5]
+    assert not (runs.work / "made").exists()
+
+
+LARGE = "with open('counts', 'wb') as file: file.truncate(65 << 20)\n"
+COUNTING = {  # the set-up, the step, and how many steps the first attempt prints
+    "map": (LARGE + "import mapped", "mapped.count()", 4),
+    "open": (LARGE, "if step > 3:\n    with open('counts', 'r+b') as file:\n        count = file.read(1)[0]\n"
+                    "        file.seek(0); file.write(bytes([count + 1]))", 5),
+}
+
+
+@pytest.mark.parametrize("name, total", [("map", 20), ("open", 16)])
+def test_no_further_step_changes_a_file_that_cannot_return(runs, name, total):
+    setup, extra, printed = COUNTING[name]
+    (runs.home / "site-packages/mapped.py").write_text(
+        "import numpy\ncounts = numpy.memmap('counts')\ndef count(): counts[0] += 1\n")
+    assert runs.stop(program(extra, setup)) == ALL_STEPS[:printed]
+    runs.finish()
+    with open(runs.work / "counts", "rb") as file:
+        assert file.read(1)[0] == total
+
+
 @pytest.mark.parametrize("tie", ["socket.create_connection({})",
                                  "subprocess.Popen('cat', stdin=subprocess.PIPE)"],
                          ids=["connection", "program"])

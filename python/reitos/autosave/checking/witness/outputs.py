@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 
 from reitos.autosave.checking.witness.volatile import MEASUREMENT, Volatile, name_of
 from reitos.autosave.files.rewind import TakenBack
+from reitos.state.process import memory_maps
 
 BYTES_MAX = 1 << 18  # of each file
 STAMP = re.compile(r"\d+:\d\d[:.,\d]*|\d{4}[-/]\d\d[-/]\d\d|(?<![\d.])[\da-f]{8,}[.\d]*")
@@ -96,6 +97,8 @@ def differs(taken: TakenBack, seconds: float, find_volatile: Callable[[], Volati
     """
     is_whole = taken.seconds is not None
     if taken.seconds is not None and taken.seconds > seconds:
+        return False
+    if taken.path in memory_maps.find_written_files():  # the time of a mapped file misses most writes
         return False
     old_lines, new_lines = _read_lines(taken.kept, 0, is_whole), _read_lines(taken.path, taken.start, is_whole)
     if all(map(str.__eq__, old_lines, new_lines)):

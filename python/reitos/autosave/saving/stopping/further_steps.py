@@ -8,8 +8,9 @@ The normal path:
 3. start() records the witness. The process ends at the boundary after the last step that fits.
 
 It ends sooner, in the middle of a step, before anything that continuing could not undo or that a stop must not
-run: a connection, a program, or the code after the loop, whether an exception leads there or not. It also ends
-if a step outlasts the time. No `finally` block outside the loop runs, as at the savepoint.
+run: a change to a file that is too large to copy, a connection, a program, or the code after the loop, whether
+an exception leads there or not. It also ends if a step outlasts the time. No `finally` block outside the loop
+runs, as at the savepoint.
 
 Some runs take no further steps:
 
@@ -28,6 +29,7 @@ import stat
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 
 from reitos import _state
@@ -46,8 +48,10 @@ TIME_SHARE = 0.25  # of what is left of the stop's time; a step that overruns ma
 NATIVE_CALL_S = 0.5  # after which the timer's thread stops waiting for the main thread to end the process
 SIGNAL_WAIT_S = 10  # another thread may take the signal that ends the process, and this one must not run on
 # A loader forks its workers for each epoch, and connects to them for each batch.
-OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", *audit_events.STARTING} - {"os.fork"}
+OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", *audit_events.STARTING}
 WORKERS_MODULE = "multiprocessing.connection"
+LOADERS_MODULE = "torch.utils.data.dataloader"
+JOBLIB_POOL = "joblib.externals.loky.reusable_executor"  # its idle workers may be given any task
 
 AUDIT = Patch("An audit hook", "Ends a stopping run before its further steps connect or start a program.")
 
@@ -56,6 +60,8 @@ def _has_outside_ties() -> bool:
     """Returns whether a connection is open or a program is running. Using either raises no audit event."""
     from reitos.state.idling import activity, sockets
     from reitos.state.objects import workers
+    if getattr(sys.modules.get(JOBLIB_POOL), "_executor", None):
+        return True
     census = sockets.Sockets(())
     census.pooled = set()  # the next request would reuse an idle connection
     for fd, status in descriptor_origins.descriptors():
@@ -122,7 +128,7 @@ class FurtherSteps:
             sender.wait(self._deadline)
             self.securing.emit()
             self._seconds = min(timers.further_steps_s, TIME_SHARE * (self._deadline - time.monotonic()))
-            if self._seconds <= 0 or _has_outside_ties():
+            if self._seconds <= 0 or self._context.execution.files.has_obstacle() or _has_outside_ties():
                 self._end()
         except BaseException:
             self._context.notices.log_error("cannot take further steps")
@@ -139,8 +145,14 @@ class FurtherSteps:
             self._end()
 
     def _on_event(self, event: str, args: object) -> None:
-        """Precedes the call, in the thread that makes it."""
-        if event in OUTSIDE_EVENTS and sys._getframe(1).f_globals.get("__name__") != WORKERS_MODULE:
+        """Precedes the call, in the thread that makes it. The undo log has already seen it."""
+        if event in ("open", "sqlite3.connect") and self._context.execution.files.has_obstacle():
+            self._end()
+        if event not in OUTSIDE_EVENTS:
+            return
+        modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe(1))]
+        is_loaders = LOADERS_MODULE in modules if event == "os.fork" else modules[0] == WORKERS_MODULE
+        if not is_loaders:
             self._end()
 
     def _on_overrun(self) -> None:
