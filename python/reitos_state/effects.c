@@ -153,8 +153,10 @@ static int report_write(const char *event, PyObject *args)
     return result ? 0 : -1;
 }
 
-static int report_connection(PyObject *args)
+static int report_connection(const char *event, PyObject *args)
 {
+    if (!host_watcher || is_muted || strcmp(event, "socket.connect") != 0)
+        return 0;
     PyObject *called = Py_NewRef(host_watcher); /* another thread may replace it */
     PyObject *result = PyObject_CallObject(called, args);
     Py_DECREF(called);
@@ -274,8 +276,7 @@ static int hook(const char *event, PyObject *args, void *arg)
         return 0; /* sys.* */
     if (write_watcher && report_write(event, args) < 0)
         return -1;
-    if (host_watcher && !is_muted && !strcmp(event, "socket.connect") &&
-        report_connection(args) < 0)
+    if (report_connection(event, args) < 0)
         return -1;
     if (!notes || removes_entry(event, args))
         return 0;
