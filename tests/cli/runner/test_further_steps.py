@@ -183,7 +183,7 @@ def test_further_steps_end_before_a_program(runs):
 
 
 def test_further_steps_end_before_a_pool(runs):
-    extra = "if step == 4:\n    with multiprocessing.Pool(1) as pool: pool.map(os.mkdir, ['made'])\n    del pool"
+    extra = "if step == 4: multiprocessing.Pool(1).map(os.mkdir, ['made'])"
     assert runs.stop(program(extra, "import multiprocessing")) == ALL_STEPS[:5]
     assert not (runs.work / "made").exists()
 

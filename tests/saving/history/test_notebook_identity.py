@@ -80,7 +80,8 @@ class Project:
 
     def __init__(self, origin, daemon):
         self.daemon, self.home = daemon, Path(daemon.home)
-        shutil.copytree(origin.data, daemon.data, ignore=shutil.ignore_patterns("run", "kernels"))
+        shutil.copytree(origin.data, daemon.data, symlinks=True,
+                        ignore=shutil.ignore_patterns("run", "kernels"))
         self.notebook = create(self.home / "thesis/train.ipynb", "import os", "rate = 0.1", "steps = 5")
         Path(daemon.data, "served").write_text(str(self.notebook.parent))
         with records(daemon) as kv:

@@ -177,8 +177,7 @@ class WrittenFiles:
 
     def has_obstacle(self) -> bool:
         """Returns whether a log has met a file that it cannot return, or is about to let one be changed."""
-        return any(each.obstacle for log in list(self._logs)
-                   for each in (*log.changes.names.values(), *log.changes.originals.values()))
+        return any(log.has_obstacle() for log in list(self._logs))
 
     def find_log(self, name: str) -> str | None:
         """Returns the folder of a savepoint's undo log, if this host has it."""

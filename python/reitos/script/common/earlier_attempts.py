@@ -23,7 +23,6 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from reitos.script.common import job
-from reitos.state.common.user_code import is_users_frame
 
 LARGE_BYTES = 1 << 20
 LARGEST_MAX = 20
@@ -75,6 +74,7 @@ class EarlierAttempts:
 
     def note_outputs(self, paths: Iterable[str], arguments: Iterable[str]) -> None:
         """Records the largest files that were written between two savepoints of one loop. Call it at each."""
+        from reitos.state.common.user_code import is_users_frame  # it needs the extension, unlike this module
         place = [line for frame, line in traceback.walk_stack(None) if is_users_frame(frame)]
         known = dict(self._largest)
         for path in paths:
