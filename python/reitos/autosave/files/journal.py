@@ -120,6 +120,12 @@ def peek(folder: str, start: int = 0) -> tuple[list[Observed], int]:
     return records, start + length
 
 
+def list_folders_for(log: str) -> list[str]:
+    """Returns where the journal of this undo log's run may be: in the data folder, or beside its run file."""
+    lineage = pathlib.Path(log).parents[1]
+    return [str(lineage.parent.parent / "writes" / lineage.name), str(lineage / ".writes" / "run")]
+
+
 def is_preloaded() -> bool:
     """Returns whether this process has started with the library, and so passes it on to its programs."""
     return hasattr(ctypes.pythonapi, "reitos_audit_exempt")

@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Iterator
 from typing import BinaryIO
 
-from reitos.autosave.files import first_states
+from reitos.autosave.files import first_states, journal
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.outputs import Output
 from reitos.autosave.files.nodes import FILE, Node, node_at, survey
@@ -107,6 +107,10 @@ class SavedFiles:
                 yield link
             yield from self._homes.get(original.node.inode, ())
         yield path
+        # What native code or a child has destroyed last is in the journal, until the run itself has read that.
+        for folder in journal.list_folders_for(self._log) if self._log else ():
+            yield from (each.kept for each in journal.peek(folder)[0]
+                        if each.kept and path in (each.change.path, each.change.target))
 
     def _has_content(self, candidate: str, path: str, saved: Node) -> bool:
         """Returns whether the candidate starts with what the path had at the savepoint."""
