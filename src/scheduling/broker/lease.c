@@ -253,6 +253,7 @@ static void describe_tenant(struct lease *lease)
                    .handover_us = r->handover_us},
         .can_checkpoint = !r->costly && !r->residue,
         .is_offloaded = shared && r->offloaded && r->residue,
+        .kept_share = (uint32_t)r->residue,
         .home = (uint64_t)r->home & lease->broker->devices,
         .restore_us = r->restore_us,
         .allocated = (uint64_t)r->allocated,

@@ -115,16 +115,19 @@ static void publish_residency(struct gpu_tenant *t)
     if (tenant.allocated > tenant.bytes)
         tenant.allocated = tenant.bytes;
     tenant.is_offloaded = tenant_is_offloaded(t);
+    tenant.kept_share = tenant_kept_share(t);
     tenant.can_checkpoint = gpu_tenant_can_checkpoint(t);
     bool is_cheap = can_pause(t) && !tenant.is_offloaded;
     tenant.traits =
         (struct sched_tenant){.elastic = t->elastic,
                               .trimmable = tenant_is_trimmable(t, sys.mono_us()),
                               .eviction = is_cheap ? SCHED_EVICTION_CHEAP : SCHED_EVICTION_COSTLY,
-                              .residue = tenant_residue(t),
+                              .unmovable = tenant_unmovable_share(t),
+                              .offload_us = MIN(tenant_offload_cost_us(t), LEASE_HANDOVER_MAX_US),
                               .movable = tenant_movable_devices(t)};
+    tenant.traits.residue = tenant.can_checkpoint ? 0 : tenant.traits.unmovable;
     if (tenant.traits.residue)
-        tenant.traits.handover_us = MIN(tenant_offload_cost_us(t), LEASE_HANDOVER_MAX_US);
+        tenant.traits.handover_us = tenant.traits.offload_us;
     else if (tenant.bytes)
         estimate_costs(t->host->checkpointer, &tenant);
     residency_update(t->host->lend, t->loan, !list_empty(&t->processes),

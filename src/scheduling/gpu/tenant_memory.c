@@ -414,7 +414,7 @@ static void shrink_idle_share(struct gpu_tenant *t)
 {
     uint64_t left = loan_idle_devices(t->loan), bytes = 0;
     if (left && tenant_is_offloaded(t)) {
-        residency_shrink_idle(t->host->lend, t->loan, MAX(tenant_residue(t), 1));
+        residency_shrink_idle(t->host->lend, t->loan, MAX(tenant_kept_share(t), 1));
         return;
     }
     if (!left || left != tenant_bound_devices(t) || left & (left - 1))

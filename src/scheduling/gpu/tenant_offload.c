@@ -155,11 +155,16 @@ bool tenant_can_offload(const struct gpu_tenant *t)
     return is_at_rest(t) || (!find_process(t, may_be_silent_rank) && !find_process(t, lacks_peers));
 }
 
-uint32_t tenant_residue(const struct gpu_tenant *t)
+uint32_t tenant_kept_share(const struct gpu_tenant *t)
 {
-    if (tenant_is_offloaded(t))
-        return find_residue(t, false);
-    return !gpu_tenant_can_checkpoint(t) && tenant_can_offload(t) ? find_residue(t, true) : 0;
+    return find_residue(t, false);
+}
+
+uint32_t tenant_unmovable_share(const struct gpu_tenant *t)
+{
+    if (tenant_can_offload(t))
+        return find_residue(t, true);
+    return tenant_is_offloaded(t) ? tenant_kept_share(t) : 0;
 }
 
 int64_t tenant_offload_cost_us(const struct gpu_tenant *t)

@@ -76,7 +76,7 @@ void loan_pause(struct loan *loan)
 {
     if (loan->tenant.is_offloaded && loan_devices(loan)) {
         loan_stay(loan, 0);
-        loan_shrink_idle(loan, loan->tenant.traits.residue ? loan->tenant.traits.residue : 1);
+        loan_shrink_idle(loan, loan->tenant.kept_share ? loan->tenant.kept_share : 1);
     }
     enter(loan, LOAN_STOPPED);
 }

@@ -75,6 +75,10 @@ struct loan_status {
     bool refuses;         /* that demand */
     int64_t revoke_us;    /* the broker's deadline for the release; 0: none */
     bool unconfirmed;     /* it ended while others waited, and the broker's demand is expected */
+    /* With `preempting` or a demand to release: the thousandths of each device that may stay, which
+     * is what it occupies minus what is missing; 0: everything must go. It is a target, so that a
+     * repeated or late demand frees nothing twice. It may fall while the tenant is away. */
+    uint32_t keep_share;
 };
 
 /* The owner's GPU processes. */
@@ -83,7 +87,8 @@ struct loan_tenant {
     uint64_t home;                     /* the devices that they see */
     uint64_t allocated;                /* bytes, on the device or swapped out */
     uint64_t bytes;                    /* the same, with their contexts */
-    bool can_checkpoint, is_offloaded; /* with the latter, only traits.residue is on its devices */
+    bool can_checkpoint, is_offloaded; /* with the latter, it is stopped, and partly on the host */
+    uint32_t kept_share;               /* with is_offloaded: what is really on each device */
     int64_t restore_us;                /* see sched_set_restore_time() */
 };
 

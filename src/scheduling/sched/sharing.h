@@ -36,8 +36,13 @@ struct sched_tenant {
     bool holds;         /* its user has asked to keep the devices, so its turn does not end */
     bool never_stopped; /* its processes cannot be stopped, so only the driver can pause it */
     enum sched_eviction eviction;
-    uint32_t
-        residue; /* the share that a pause leaves it; call sched_stays() before sched_paused() */
+    /* The least share that a pause can leave it; 0 if the driver can swap all of it out. If any
+     * share stays, call sched_stays() before sched_paused(). */
+    uint32_t residue;
+    /* The least share that offloading can leave it: its contexts and unmovable memory. It can keep
+     * any larger share, also where the driver could swap it out. 0: it cannot be offloaded. */
+    uint32_t unmovable;
+    int64_t offload_us;  /* to offload all the rest and reload it; a part costs proportionally */
     uint64_t movable;    /* devices of its node that can replace the one that it requires */
     int64_t handover_us; /* to swap its memory out and back in */
 };
