@@ -19,7 +19,7 @@ GPUS_MAX = 8
 STEPS = ("init", "context", "get_state", "lock", "checkpoint", "restore", "unlock")
 FAULTS = {None: 0, "refuse": 801, "hang": -1, "fail": -2, "crash": -3}
 STATES = ("running", "locked", "checkpointed", "failed")
-SWITCHES = ("checkpoint_api", "queries_block", "launch_ms", "corrupt_restore", "cuda_version",
+SWITCHES = ("link_ms_per_gib", "checkpoint_api", "queries_block", "launch_ms", "corrupt_restore", "cuda_version",
             "handover_ms_per_gib", "time_slicing", "moves", "stale_bus_id", "clean_failures",
             "private_calls_block", "copy_ms_per_gib", "copy_error")
 MOVES = ("work", "ignored", "refused")
@@ -109,6 +109,7 @@ class CudaDouble:
         checkpoint_api=False  new processes find no such symbols; running ones get 801
         queries_block=False   device and context queries answer while locked or checkpointed
         launch_ms=N           a launch keeps the GPU busy; synchronisation and Lock wait for it
+        link_ms_per_gib=N     every copy between host and device takes this long, real copying included
         corrupt_restore=True  Restore flips one bit of every allocation
         handover_ms_per_gib=N a checkpoint takes two thirds of this, and a restore one third
         copy_ms_per_gib=N     a synchronous copy, as for offloading, takes this much longer

@@ -157,6 +157,20 @@ void *memory_mapped_contents(CUdeviceptr p, size_t size)
     return is_illegal(p, size) ? NULL : memory_contents(p, size);
 }
 
+/* Equal pages are skipped, so that memory which was never written takes no host memory, and the
+ * real copying stays shorter than the modelled time. */
+static void copy_over_link(char *target, const char *source, size_t size)
+{
+    int64_t end = now_ns() + driver.machine->link_ms_per_gib * (int64_t)size * 1000 / 1073742;
+    for (size_t done = 0, page = getpagesize(); done < size; done += page) {
+        size_t part = size - done < page ? size - done : page;
+        if (memcmp(target + done, source + done, part))
+            memcpy(target + done, source + done, part);
+    }
+    for (int64_t left; (left = end - now_ns()) > 0;)
+        usleep(left < 100000000 ? left / 1000 + 1 : 100000);
+}
+
 void memory_transfer(const struct transfer *t)
 {
     if (is_illegal(t->to, t->size) || is_illegal(t->from, t->size)) {
@@ -170,7 +184,10 @@ void memory_transfer(const struct transfer *t)
     }
     bool to_device = target != (char *)t->to, from_device = source != (char *)t->from;
     size_t counted = driver.is_probe ? 0 : t->size;
-    memmove(target, source, t->size);
+    if (driver.machine->link_ms_per_gib && to_device != from_device)
+        copy_over_link(target, source, t->size);
+    else
+        memmove(target, source, t->size);
     driver.machine->bytes_to_host += from_device && !to_device ? counted : 0;
     driver.machine->bytes_to_device += to_device && !from_device ? counted : 0;
 }

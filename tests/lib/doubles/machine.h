@@ -40,7 +40,7 @@ struct process {
 };
 
 struct machine {
-    _Atomic int64_t gpus, memory, context_memory;
+    _Atomic int64_t gpus, memory, context_memory, link_ms_per_gib;
     _Atomic int64_t checkpoint_api, queries_block, launch_ms, corrupt_restore;
     _Atomic int64_t cuda_version, handover_ms_per_gib, time_slicing, moves, stale_bus_id;
     _Atomic int64_t clean_failures, private_calls_block, copy_ms_per_gib, copy_error;

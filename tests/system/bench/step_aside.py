@@ -1,318 +1,146 @@
-"""A class of 30 and two long trainings share two GPUs whose driver refuses checkpoints (test doubles).
+"""Students and two long trainings share two GPUs of the test doubles.
 
-The trainings are offloaded. The simulator then replays the same cells, with the costs that the run has shown. A
-cell's wait counts from its time in the workload, even if the previous cell still waits then. All GPU work is a
-sleep.
+A variation is `lab` (eight PyTorch students, 24 GiB) or `class` (30 students, 256 MiB), with these endings:
+`-pause` if the driver can pause processes, `-old` for the baseline's build, and `-unmanaged` for time-slicing
+without a scheduler. The simulator replays the cells of each variation that runs this build's scheduler.
 """
 
 import argparse
 import contextlib
-import csv
+import dataclasses
 import itertools
 import json
-import random
-import re
+import os
 import shutil
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
 from pathlib import Path
-from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
-from cuda_double import ML_PYTHON, CudaDouble
-from daemon import BUILD, Daemon
+from daemon import BUILD
 from figures import format_machine, percentile
-from gpu_lab import CLIENT
-from jupyter_ws import Result
-from live_notebook import Notebook
 from page import write_block
 from servers import REPO, machine
-from waiting import wait_until
+from step_aside_room import Room, draw_cells, make_class, make_lab
 
-GPUS = 2
-GPU_MIB = 256
-CONTEXT_MIB = 5
-TRAINING_MIB = 240  # no student fits beside it
-STEPS = 1350
-STEP_S = 0.2
-STUDENTS = 30
-CELLS_EACH = 4
-MODEL_MIB = (8, 16)
-CELL_S = (0.05, 0.5)
-CLASS_S = (40, 240)  # from the start of the trainings
-COPY_MS_PER_GIB = 100  # as for pageable memory over PCIe, and in addition to the doubles' own copying
-TIMEOUT_S = 1200
-DEFAULT = "Offloading (default)"
-ENDING = "Savepoints (`REITOS_GPU_OFFLOAD=off`)"
-TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+")
-
-TRAINING_SETUP = f"""import os, time, torch
-weights = torch.randint(1 << 62, ({TRAINING_MIB}, 1 << 17)).cuda()
-first_sum = weights[0].cpu().sum().item()"""
-TRAINING = f"""for step in range({STEPS}):
-    row = step % {TRAINING_MIB}
-    weights[row].copy_(weights[row].cpu() + 1)
-    time.sleep({STEP_S})
-    print(step, os.getpid(), time.time(), flush=True)
-assert (weights[0].cpu() - {len(range(0, STEPS, TRAINING_MIB))}).sum().item() == first_sum"""
-# Students use ctypes instead of PyTorch, to save CPU time. A new process therefore loads the model again.
-STUDENT = """if loaded_in != os.getpid():
-    model = cu.put(b'mine', {mib})
-    loaded_in = os.getpid()
-assert cu.get(model) == 'mine'
-print(os.getpid(), time.time())
-time.sleep({seconds})"""
+VARIATIONS = ("lab", "lab-pause", "lab-unmanaged", "class", "class-unmanaged",
+              "lab-old", "lab-pause-old", "class-old")
+OUTPUT = REPO / "build/bench-step-aside"
 
 
-class Cell(NamedTuple):
-    due_s: float
-    student: int
-    seconds: float
-    mib: int
+def describe(variation, baseline):
+    """Returns the variation's name in the report."""
+    place, *endings = variation.split("-")
+    words = {"pause": "with the driver's pause", "unmanaged": "unmanaged time-slicing", "old": baseline}
+    return ", ".join([{"lab": "Lab", "class": "Class of 30"}[place], *(words[ending] for ending in endings)])
 
 
-class Mark(NamedTuple):
-    """The end of a training's step, or the start of a student's work."""
-
-    pid: int
-    time: float
-
-
-def draw_cells(seed):
-    rng = random.Random(seed)
-    cells = []
-    for student in range(STUDENTS):
-        mib = rng.randint(*MODEL_MIB)
-        cells += [Cell(rng.uniform(*CLASS_S), student, rng.uniform(*CELL_S), mib) for _ in range(CELLS_EACH)]
-    return sorted(cells)
+def choose_workload(variation, args):
+    workload = make_lab(args.scale) if variation.startswith("lab") else make_class()
+    return dataclasses.replace(workload, seconds=args.seconds or workload.seconds,
+                               head_s=args.head or workload.head_s)
 
 
-class DaemonOfBuild(Daemon):
-    def __init__(self, build, **options):
-        super().__init__(**options)
-        self.build = build
-
-    def command(self):
-        return [str(self.build / "reitosd"), *super().command()[1:]]
-
-
-def collect_lines(notebook, request):
-    """Waits for a cell, which must succeed, and returns the words of each line that it has printed."""
-    result = Result(notebook.c.collect(request, TIMEOUT_S))
-    assert result.status == "ok", (result.reply, notebook.shown(result))
-    return [line.split() for line in result.text.splitlines()]
+def summarize(room):
+    """A cell that still waits at the end counts with its wait so far. One that fails has no wait."""
+    waits = [outcome.wait_s for outcome in room.outcomes if outcome.status != "out of memory"]
+    statuses = [outcome.status for outcome in room.outcomes]
+    processes = {(outcome.cell.student, outcome.pid) for outcome in room.outcomes if outcome.pid}
+    return {"cells": len(statuses), "finished": statuses.count("finished"),
+            "errors": statuses.count("out of memory"),
+            "median": statistics.median(waits) if waits else None, "p95": percentile(waits, 95) if waits else None,
+            "losses": sorted(room.measure_loss(steps) for steps in room.steps),
+            "restarts": len(processes) - len({student for student, _ in processes})}
 
 
-class Classroom:
-    """One variant: its machine, its server, and what has happened there."""
-
-    def __init__(self, stack, build=BUILD, **variables):
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        (folder / "cu.py").write_text(CLIENT)
-        self.cuda = CudaDouble(folder, GPUS, GPU_MIB, CONTEXT_MIB, checkpoint="refuse",
-                               probe={"checkpoint": "refuse"}, copy_ms_per_gib=COPY_MS_PER_GIB)
-        env = {**self.cuda.env, "PYTHONPATH": str(folder),
-               "OMP_NUM_THREADS": "1", "PYTHONDONTWRITEBYTECODE": "1", **variables}
-        self.daemon = DaemonOfBuild(build, env=env, python=ML_PYTHON, lend_gpus=True, preload="numpy", spares=0,
-                                    autosave_interval=10)
-        stack.callback(self.daemon.close)
-        self.steps = []  # a list of marks for each training
-        self.starts = []  # a mark for each cell
-        self.start = 0.0
-
-    def open_notebook(self, name, code):
-        notebook = Notebook(self.daemon, f"{name}.ipynb")
-        notebook.run(code, timeout=TIMEOUT_S)
-        return notebook
-
-    def open_trainer(self, gpu):
-        notebook = self.open_notebook(f"training{gpu}", TRAINING_SETUP)
-        wait_until(lambda: sum(bool(self.cuda.processes(i)) for i in range(GPUS)) > gpu, "a GPU for each")
-        return notebook
-
-    def prepare(self):
-        self.daemon.start()
-        with ThreadPoolExecutor(4) as pool:
-            students = pool.map(lambda i: self.open_notebook(i, "import cu, os, time; loaded_in = 0"),
-                                range(STUDENTS))
-            self.trainers = [self.open_trainer(gpu) for gpu in range(GPUS)]
-            self.students = list(students)
-
-    def train(self, notebook):
-        lines = collect_lines(notebook, notebook.c.execute_async(TRAINING))
-        assert [int(line[0]) for line in lines] == list(range(STEPS)), "a step is missing or repeated"
-        return [Mark(int(pid), float(ended)) for _, pid, ended in lines]
-
-    def study(self, student, cells):
-        """Returns the start of each of the student's cells."""
-        notebook = self.students[student]
-        starts = {}
-        for cell in cells:
-            if cell.student != student:
-                continue
-            time.sleep(max(0, self.start + cell.due_s - time.time()))
-            request = notebook.c.execute_async(STUDENT.format(mib=cell.mib, seconds=cell.seconds))
-            [(pid, started)] = collect_lines(notebook, request)
-            starts[cell] = Mark(int(pid), float(started))
-        return starts
-
-    def run(self, cells):
-        self.start = time.time()
-        with ThreadPoolExecutor(GPUS + STUDENTS) as pool:
-            trainings = pool.map(self.train, self.trainers)
-            starts = {}
-            for own in pool.map(self.study, range(STUDENTS), itertools.repeat(cells)):
-                starts.update(own)
-            self.starts = [starts[cell] for cell in cells]
-            self.steps = list(trainings)
-
-    def logged(self, words, notebook):
-        """Returns the times at which the shim has logged these words about the notebook's kernel."""
-        lines = Path(self.daemon.data, "run/shim.log").read_text().splitlines()
-        return [datetime.fromisoformat(TIMESTAMP.search(line)[0] + "+00:00").timestamp()
-                for line in lines if words in line and notebook.kid in line]
-
-    def find_absences(self, index):
-        """Returns the pairs of steps between which the training has been off its GPU."""
-        returns = self.logged("has been reloaded", self.trainers[index])
-        return [(a, b) for a, b in itertools.pairwise(self.steps[index])
-                if a.pid != b.pid or any(a.time < at <= b.time for at in returns)]
-
-    def evictions(self):
-        """Yields how long each idle student has taken to leave a GPU."""
-        for student in self.students:
-            asked = self.logged("asked to leave its GPU", student)
-            for previous, left in itertools.pairwise([0, *self.logged("kernel sleeps", student)]):
-                if requests := [at for at in asked if previous < at < left]:
-                    yield left - requests[-1]
+def keep_evidence(variation, room):
+    """Keeps the shim's log, and the time of each cell and step, for profiling."""
+    shutil.copy(Path(room.daemon.data, "run/shim.log"), OUTPUT / f"{variation}.log")
+    cells = [{**outcome.cell._asdict(), "status": outcome.status, "wait_s": outcome.wait_s, "pid": outcome.pid}
+             for outcome in sorted(room.outcomes)]
+    record = {"start": room.start, "trainers": [notebook.kid for notebook in room.trainers],
+              "students": [notebook.kid for notebook in room.students], "cells": cells, "steps": room.steps}
+    (OUTPUT / f"{variation}.json").write_text(json.dumps(record, indent=1) + "\n")
 
 
-def measure_handovers(room):
-    """Returns the seconds of each copy to the host, and from its request until a student's next cell starts."""
-    handovers = []
-    for trainer in room.trainers:
-        requests = room.logged("asked to pause", trainer)
-        starts = room.logged("offloading GPU memory", trainer)
-        for previous, ended in itertools.pairwise([0, *room.logged("has been offloaded", trainer)]):
-            asked, started = (max(at for at in times if at <= ended) for times in (requests, starts))
-            served = min((mark.time for mark in room.starts if mark.time > ended), default=None)
-            if served and asked > previous:  # otherwise the training had finished, and was idle
-                handovers.append({"copy": ended - started, "handover": served - asked})
-    return handovers
+def read_cpu_ticks():
+    """Returns the machine's idle and total CPU time."""
+    ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+    return ticks[3] + ticks[4], sum(ticks)
 
 
-def undisturbed_seconds(room, index):
-    """Returns how long the training would have taken with its mean step, periodic savepoints included."""
-    others = set(itertools.pairwise(room.steps[index])) - set(room.find_absences(index))
-    return STEPS * statistics.mean(b.time - a.time for a, b in others)
+def run_together(variations, args):
+    """Returns the row of each variation. All kernels import first, and then all classes run at once."""
+    with contextlib.ExitStack() as stack:
+        rooms = {}
+        for variation in variations:
+            build = Path(args.baseline[1]).resolve() if "-old" in variation else BUILD
+            rooms[variation] = Room(stack, choose_workload(variation, args), build, can_pause="-pause" in variation,
+                                    is_managed="-unmanaged" not in variation)
+            started = time.monotonic()
+            rooms[variation].prepare()
+            print(f"{variation}: prepared in {time.monotonic() - started:.0f} s", file=sys.stderr)
+        idle_before, total_before = read_cpu_ticks()
+        with ThreadPoolExecutor(len(rooms)) as pool:
+            list(pool.map(lambda room: room.run(draw_cells(room.workload, args.seed)), rooms.values()))
+        idle, total = read_cpu_ticks()
+        load = {"together": len(rooms), "busy": 1 - (idle - idle_before) / (total - total_before),
+                "load": os.getloadavg()[1]}
+        rows = {}
+        for variation, room in rooms.items():
+            keep_evidence(variation, room)
+            rows[variation] = summarize(room) | load
+            print(f"{variation}: {rows[variation]}", file=sys.stderr)
+        return rows
 
 
-def summarize(waits, losses, handovers):
-    return {"finished": len(waits), "median": statistics.median(waits), "p95": percentile(waits, 95),
-            "losses": sorted(losses), "handovers": handovers}
-
-
-def summarize_room(room, cells):
-    waits = [mark.time - room.start - cell.due_s for cell, mark in zip(cells, room.starts, strict=True)]
-    losses = []
-    for index, steps in enumerate(room.steps):
-        absent = sum(b.time - a.time - STEP_S for a, b in room.find_absences(index))
-        losses.append(absent / (steps[-1].time - room.start))
-    count = sum(len(room.logged(words, trainer)) for trainer in room.trainers
-                for words in ("has been offloaded", "cell suspended"))
-    return summarize(waits, losses, count)
-
-
-def calibrate(room, handovers):
-    """Returns the simulator's costs in seconds. It takes an offloading for a pause by the driver."""
-    copy = statistics.median(handover["copy"] for handover in handovers)
-    return {"handover": 2 * copy * 1024 / TRAINING_MIB, "release": statistics.median(room.evictions())}
-
-
-def simulate(cells, training_seconds, costs):
-    rows = [f"training{i},0,{seconds:.3f},1,{TRAINING_MIB + CONTEXT_MIB},{TRAINING_MIB},checkpoint"
-            for i, seconds in enumerate(training_seconds)]
-    rows += [f"{c.student},{c.due_s:.3f},{c.seconds:.3f},1,{c.mib + CONTEXT_MIB},1,never" for c in cells]
-    sessions = sorted({row.split(",")[0] for row in rows})
-    rows += [f"{session},{TIMEOUT_S},0,0,0,1,never" for session in sessions]  # notebooks stay open
-    trace = "\n".join(["session,start_s,duration_s,gpus,gpu_memory_mib,state_mib,preemption", *rows])
-    with tempfile.TemporaryDirectory() as out:
-        subprocess.run([BUILD / "reitos", "sim", "--trace", "-", "--hosts", "1", "--gpus", str(GPUS),
-                        "--gpu-memory", f"{GPU_MIB}M", "--policy", "interactive", "--out", out,
-                        *(f"--cost={name}={seconds:.3f}s" for name, seconds in costs.items())],
-                       input=trace, text=True, check=True, stdout=subprocess.DEVNULL)
-        results = list(csv.DictReader(Path(out, "cells-interactive-1.csv").read_text().splitlines()))
-    trainings = results[:GPUS]
-    short = results[GPUS:-len(sessions)]
-    waits = [float(row["began_s"]) - cell.due_s for cell, row in zip(cells, short, strict=True)]
-    losses = [1 - seconds / float(row["ended_s"])
-              for seconds, row in zip(training_seconds, trainings, strict=True)]
-    return summarize(waits, losses, sum(int(row["pauses"]) for row in trainings))
+def format_row(name, row):
+    waits = ["-" if row[key] is None else f"{row[key]:.2f} s" for key in ("median", "p95")]
+    losses = ", ".join(f"{loss:.1%}" for loss in row["losses"])
+    load = f"{row['busy']:.0%} ({row['together']})" if "busy" in row else "-"
+    cells = [name, f"{row['finished']} of {row['cells']}", row["errors"], *waits, losses, row["restarts"], load]
+    return "| " + " | ".join(map(str, cells)) + " |"
 
 
 def format_report(result):
-    variants = result["variants"]
-    lines = ["| Variant | Short cells finished | Median wait | p95 wait | Loss of each training | Hand-overs |",
-             "|---" * 6 + "|"]
-    for name, r in variants.items():
-        losses = ", ".join(f"{loss:.1%}" for loss in r["losses"])
-        lines.append(f"| {name} | {r['finished']} of {STUDENTS * CELLS_EACH} | {r['median']:.1f} s "
-                     f"| {r['p95']:.1f} s | {losses} | {r['handovers']} |")
-    real = variants[DEFAULT]
-    simulated = variants[f"{DEFAULT}, simulated"]
-    ratios = [handover["handover"] / (STEP_S + handover["copy"]) for handover in result["handovers"]]
-    seconds, copy = (statistics.median(handover[name] for handover in result["handovers"])
-                     for name in ("handover", "copy"))
     return "\n".join([
-        *lines, "",
-        f"- The median hand-over takes {seconds:.2f} s, and the median copy {copy:.2f} s. A hand-over takes "
-        f"{statistics.median(ratios):.2f} times one step and one copy at the median, and at most "
-        f"{max(ratios):.2f}.",
-        f"- An idle student takes {result['costs']['release']:.1f} s to leave.",
-        f"- The simulator differs by {simulated['median'] - real['median']:+.1f} s in the median wait, and "
-        f"{simulated['p95'] - real['p95']:+.1f} s in the p95.", "",
+        "| Variation | Cells finished | Out of memory | Median wait | p95 wait | Loss of each training "
+        "| Restarts of students | CPU use (variations at once) |", "|---" * 8 + "|",
+        *itertools.starmap(format_row, result["variants"].items()), "",
         format_machine(result["machine"], "scripts/bench.sh step_aside")])
 
 
-def evaluate(rooms, cells):
-    room = rooms[DEFAULT]
-    handovers = measure_handovers(room)
-    if not handovers:
-        sys.exit("bench: no training was offloaded")
-    costs = calibrate(room, handovers)
-    variants = {name: summarize_room(each, cells) for name, each in rooms.items()}
-    seconds = [undisturbed_seconds(room, index) for index in range(GPUS)]
-    variants[f"{DEFAULT}, simulated"] = simulate(cells, seconds, costs)
-    return {"variants": variants, "handovers": handovers, "costs": costs}
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("groups", nargs="*", metavar="VARIATION[+VARIATION...]",
+                        help=f"those joined by + run at the same time; by default, all of {', '.join(VARIATIONS)}")
+    parser.add_argument("--baseline", nargs=2, metavar=("NAME", "BUILD"), help="the build folder for `-old`")
+    parser.add_argument("--seconds", type=int, help="the length of a class")
+    parser.add_argument("--head", type=int, help="the seconds for which the trainings run before the class")
+    parser.add_argument("--scale", type=int, default=16, help="the lab's bytes for each byte of the doubles")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--no-docs", action="store_true")
+    args = parser.parse_args()
+    groups = args.groups or [name for name in VARIATIONS if args.baseline or "-old" not in name]
+    args.groups = [group.split("+") for group in groups]
+    for variation in itertools.chain(*args.groups):
+        if variation not in VARIATIONS:
+            parser.error(f"there is no variation {variation}")
+        if "-old" in variation and not args.baseline:
+            parser.error(f"{variation} needs --baseline")
+    return args
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--baseline", nargs=2, metavar=("NAME", "BUILD"), help="also run another build folder")
-    parser.add_argument("--savepoints", action="store_true", help="also run without offloading")
-    parser.add_argument("--no-docs", action="store_true")
-    args = parser.parse_args()
-    cells = draw_cells(args.seed)
-    result = {"machine": machine()}
-    with contextlib.ExitStack() as stack:
-        rooms = {DEFAULT: Classroom(stack)}
-        if args.savepoints:
-            rooms[ENDING] = Classroom(stack, REITOS_GPU_OFFLOAD="off")
-        if args.baseline:
-            rooms[args.baseline[0]] = Classroom(stack, Path(args.baseline[1]).resolve())
-        for name, room in rooms.items():
-            room.prepare()
-            room.run(cells)
-            print(f"{name}: {summarize_room(room, cells)}", file=sys.stderr)
-        shutil.copy(Path(rooms[DEFAULT].daemon.data, "run/shim.log"), REPO / "build/bench-step-aside.log")
-        result.update(evaluate(rooms, cells))
-    (REPO / "build/bench-step-aside.json").write_text(json.dumps(result, indent=1) + "\n")
+    args = parse_arguments()
+    OUTPUT.mkdir(exist_ok=True)
+    result = {"machine": machine(), "variants": {}}
+    for group in args.groups:
+        for variation, row in run_together(group, args).items():
+            result["variants"][describe(variation, args.baseline and args.baseline[0])] = row
+    OUTPUT.with_suffix(".json").write_text(json.dumps(result, indent=1) + "\n")
     print(format_report(result))
     if not args.no_docs:
         write_block("step_aside", format_report(result))
