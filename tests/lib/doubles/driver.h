@@ -83,6 +83,7 @@ void memory_free_context(CUcontext context);
 bool memory_has_managed(void);
 void memory_corrupt(void);
 void memory_discard(CUdeviceptr p, size_t size);
+void virtual_find_mapping(CUdeviceptr p, CUdeviceptr *address, size_t *size); /* if there is one */
 bool virtual_is_accessible(CUdeviceptr p, size_t size);
 void *memory_contents(CUdeviceptr p, size_t size); /* NULL unless one allocation has the range */
 void *memory_mapped_contents(CUdeviceptr p, size_t size); /* also NULL if it is not mapped */

@@ -19,10 +19,20 @@ static struct allocation {
     enum kind kind;
 } * allocations;
 
-static struct { /* one range at a time */
+static struct registration {
+    struct registration *next;
     CUdeviceptr address;
     size_t size;
-} registered;
+} * registrations;
+
+/* The link to the first that overlaps the range. */
+static struct registration **find_registration(CUdeviceptr p, size_t size)
+{
+    struct registration **link = &registrations;
+    while (*link && (p >= (*link)->address + (*link)->size || (*link)->address >= p + size))
+        link = &(*link)->next;
+    return link;
+}
 
 static CUresult allocate(void *ret, size_t size, enum kind kind)
 {
@@ -108,7 +118,7 @@ bool memory_has_managed(void)
 void memory_corrupt(void)
 {
     for (struct allocation *a = allocations; a; a = a->next)
-        if (a->kind == DEVICE)
+        if (a->kind == DEVICE || a->kind == RANGE)
             a->contents[a->size / 2] ^= 1;
 }
 
@@ -192,16 +202,26 @@ void memory_transfer(const struct transfer *t)
     driver.machine->bytes_to_device += to_device && !from_device ? counted : 0;
 }
 
-static CUresult submit_copy(CUdeviceptr to, CUdeviceptr from, size_t size, CUstream stream)
+static bool memory_needs_peer_copy(CUdeviceptr to, CUdeviceptr from)
+{
+    const struct allocation *a = *find_allocation(to), *b = *find_allocation(from);
+    if (!a || !b || !a->context || !b->context || a->context->device == b->context->device)
+        return false;
+    return a->kind != PINNED && b->kind != PINNED && (a->kind == RANGE || b->kind == RANGE);
+}
+
+static CUresult submit_copy(CUdeviceptr to, CUdeviceptr from, size_t size, CUstream stream,
+                            bool is_peer_copy)
 {
     note_work();
     TRY(lock_running());
     struct allocation *target = *find_allocation(to), *source = *find_allocation(from);
     bool to_pinned = target && (target->kind == PINNED || target->kind == MANAGED);
     bool is_valid = resolve_range(to, size) && resolve_range(from, size);
-    CUdeviceptr registered_end = registered.address + registered.size;
-    if (registered.size && to < registered_end && registered.address < to + size)
-        is_valid &= to >= registered.address && to + size <= registered_end;
+    is_valid &= is_peer_copy || !memory_needs_peer_copy(to, from);
+    const struct registration *r = *find_registration(to, size);
+    if (r)
+        is_valid &= to >= r->address && to + size <= r->address + r->size;
     if (is_valid)
         stream_submit(stream, &(struct transfer){to, from, size, 0, to_pinned, !target || !source});
     pthread_mutex_unlock(&driver.mutex);
@@ -212,27 +232,38 @@ static CUresult submit_copy(CUdeviceptr to, CUdeviceptr from, size_t size, CUstr
 static CUresult inject_copy_fault(size_t size)
 {
     usleep((useconds_t)(driver.machine->copy_ms_per_gib * (int64_t)(size >> 10) / 1049));
+    if (driver.machine->copy_error && driver.machine->copies_before_error > 0) {
+        driver.machine->copies_before_error--;
+        return CUDA_SUCCESS;
+    }
     return (CUresult)driver.machine->copy_error;
 }
 
-#define DEFINE_COPY(name, async_name, to_type, from_type)                         \
-    CUresult name(to_type to, from_type from, size_t size)                        \
-    {                                                                             \
-        ENTER_CONTEXT();                                                          \
-        TRY(inject_copy_fault(size));                                             \
-        TRY(submit_copy((CUdeviceptr)to, (CUdeviceptr)from, size, NULL));         \
-        return stream_wait(NULL);                                                 \
-    }                                                                             \
-    CUresult async_name(to_type to, from_type from, size_t size, CUstream stream) \
-    {                                                                             \
-        ENTER_CONTEXT();                                                          \
-        return submit_copy((CUdeviceptr)to, (CUdeviceptr)from, size, stream);     \
+#define DEFINE_COPY(name, async_name, to_type, from_type)                            \
+    CUresult name(to_type to, from_type from, size_t size)                           \
+    {                                                                                \
+        ENTER_CONTEXT();                                                             \
+        TRY(inject_copy_fault(size));                                                \
+        TRY(submit_copy((CUdeviceptr)to, (CUdeviceptr)from, size, NULL, false));     \
+        return stream_wait(NULL);                                                    \
+    }                                                                                \
+    CUresult async_name(to_type to, from_type from, size_t size, CUstream stream)    \
+    {                                                                                \
+        ENTER_CONTEXT();                                                             \
+        return submit_copy((CUdeviceptr)to, (CUdeviceptr)from, size, stream, false); \
     }
 
 DEFINE_COPY(cuMemcpy, cuMemcpyAsync, CUdeviceptr, CUdeviceptr);
 DEFINE_COPY(cuMemcpyHtoD_v2, cuMemcpyHtoDAsync_v2, CUdeviceptr, const void *);
 DEFINE_COPY(cuMemcpyDtoH_v2, cuMemcpyDtoHAsync_v2, void *, CUdeviceptr);
 DEFINE_COPY(cuMemcpyDtoD_v2, cuMemcpyDtoDAsync_v2, CUdeviceptr, CUdeviceptr);
+
+CUresult cuMemcpyPeerAsync(CUdeviceptr to, CUcontext to_context, CUdeviceptr from,
+                           CUcontext from_context, size_t size, CUstream stream)
+{
+    ENTER_CONTEXT();
+    return submit_copy(to, from, size, stream, true);
+}
 
 CUresult cuMemsetD8Async(CUdeviceptr p, unsigned char value, size_t size, CUstream stream)
 {
@@ -292,10 +323,13 @@ CUresult cuMemGetAddressRange_v2(CUdeviceptr *base, size_t *size, CUdeviceptr p)
     ENTER_CONTEXT();
     pthread_mutex_lock(&driver.mutex);
     struct allocation *a = *find_allocation(p);
+    CUdeviceptr start = a ? a->address : 0;
+    size_t length = a ? a->size : 0;
+    virtual_find_mapping(p, &start, &length);
     if (a && base)
-        *base = a->address;
+        *base = start;
     if (a && size)
-        *size = a->size;
+        *size = length;
     pthread_mutex_unlock(&driver.mutex);
     return a ? CUDA_SUCCESS : CUDA_ERROR_NOT_FOUND;
 }
@@ -345,21 +379,31 @@ CUresult cuMemHostRegister_v2(void *p, size_t size, unsigned flags)
 {
     ENTER_CONTEXT();
     REQUIRE(size && ((uintptr_t)p | size) % getpagesize() == 0, CUDA_ERROR_INVALID_VALUE);
-    REQUIRE(!registered.size, CUDA_ERROR_HOST_MEMORY_ALREADY_REGISTERED);
     REQUIRE(!has_lock_fault("register"), CUDA_ERROR_OUT_OF_MEMORY);
-    registered.address = (CUdeviceptr)p;
-    registered.size = size;
-    return CUDA_SUCCESS;
+    TRY(lock_running());
+    struct registration **link = find_registration((CUdeviceptr)p, size);
+    bool is_new = !*link;
+    if (is_new) {
+        *link = malloc(sizeof **link);
+        **link = (struct registration){NULL, (CUdeviceptr)p, size};
+    }
+    pthread_mutex_unlock(&driver.mutex);
+    return is_new ? CUDA_SUCCESS : CUDA_ERROR_HOST_MEMORY_ALREADY_REGISTERED;
 }
 
 CUresult cuMemHostUnregister(void *p)
 {
     ENTER_CONTEXT();
-    REQUIRE(registered.size && registered.address == (CUdeviceptr)p,
-            CUDA_ERROR_HOST_MEMORY_NOT_REGISTERED);
     REQUIRE(!has_lock_fault("unregister"), CUDA_ERROR_UNKNOWN);
-    registered.size = 0;
-    return CUDA_SUCCESS;
+    TRY(lock_running());
+    struct registration **link = find_registration((CUdeviceptr)p, 1), *r = *link;
+    bool is_found = r && r->address == (CUdeviceptr)p;
+    if (is_found) {
+        *link = r->next;
+        free(r);
+    }
+    pthread_mutex_unlock(&driver.mutex);
+    return is_found ? CUDA_SUCCESS : CUDA_ERROR_HOST_MEMORY_NOT_REGISTERED;
 }
 
 CUresult cuMemFree_v2(CUdeviceptr p)

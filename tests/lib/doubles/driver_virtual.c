@@ -140,6 +140,15 @@ static const struct mapping *find_mapping(CUdeviceptr p)
     return m;
 }
 
+void virtual_find_mapping(CUdeviceptr p, CUdeviceptr *address, size_t *size)
+{
+    const struct mapping *m = find_mapping(p);
+    if (!m)
+        return;
+    *address = m->address;
+    *size = m->size;
+}
+
 bool virtual_is_accessible(CUdeviceptr p, size_t size)
 {
     for (CUdeviceptr end = p + size; p < end;) {

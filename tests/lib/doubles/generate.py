@@ -55,7 +55,7 @@ RUNTIME = {
     "cudaMemGetInfo": forward("cuMemGetInfo", "$0, $1"),
     "cudaMemcpy": forward("cuMemcpy", "(CUdeviceptr)$0, (CUdeviceptr)$1, $2"),
     "cudaMemcpyAsync": forward("cuMemcpyAsync", "(CUdeviceptr)$0, (CUdeviceptr)$1, $2, $4"),
-    "cudaMemcpyPeerAsync": forward("cuMemcpyAsync", "(CUdeviceptr)$0, (CUdeviceptr)$2, $4, $5"),
+    "cudaMemcpyPeerAsync": forward("cuMemcpyPeerAsync", "(CUdeviceptr)$0, NULL, (CUdeviceptr)$2, NULL, $4, $5"),
     "cudaMemset": forward("cuMemsetD8", "(CUdeviceptr)$0, $1, $2"),
     "cudaMemsetAsync": forward("cuMemsetD8Async", "(CUdeviceptr)$0, $1, $2, $3"),
     "cudaStreamCreate": forward("cuStreamCreate", "$0, 0"),
