@@ -19,6 +19,7 @@ from reitos.patches.patching import Patch
 
 VISIBLE = "CUDA_VISIBLE_DEVICES"
 LOCKING_STAGING = 2  # as GATE_LOCKING_STAGING
+PIECE_BYTES_MIN = 2 << 20  # the driver maps no less
 
 LEASES = Patch("IPython's pre_execute and post_execute",
                "With shared GPUs, names the leased ones in CUDA_VISIBLE_DEVICES during a cell.")
@@ -115,10 +116,33 @@ def pass_boundary() -> None:
     if gate is None or not getattr(gate, "reitos_gate_pass_boundary", int)():
         return
     try:
+        mark_unused_blocks()
         while gate.reitos_gate_stay_parked():
             pass
     finally:
         gate.reitos_gate_unpark()
+
+
+def mark_unused_blocks() -> None:
+    """Lets the gate offload PyTorch's free blocks without copying them, unless the GPU is used before that.
+
+    The free blocks of a private pool may carry values from one CUDA graph to the next, so they are left out.
+    """
+    gate = _library()
+    if gate is None or not hasattr(gate, "reitos_gate_stamp") or not is_offloadable():
+        return
+    cuda = sys.modules.get("torch.cuda")
+    if cuda is None or cuda.get_allocator_backend() != "native":
+        return
+    stamp = gate.reitos_gate_stamp()
+    for segment in cuda.memory_snapshot():
+        if any(segment.get("segment_pool_id", [1])):
+            continue
+        address = segment["address"]
+        for block in segment["blocks"]:
+            if block["state"] == "inactive" and block["size"] >= PIECE_BYTES_MIN:
+                gate.reitos_gate_mark_unused(ctypes.c_uint64(address), ctypes.c_uint64(block["size"]), stamp)
+            address += block["size"]
 
 
 def is_offloadable() -> bool:
@@ -127,7 +151,7 @@ def is_offloadable() -> bool:
 
 
 def is_offloaded() -> bool:
-    """Returns whether the GPU memory is on the host, where read_offloaded() finds it."""
+    """Returns whether some GPU memory is on the host. read_offloaded() then finds all of it."""
     return bool(getattr(_library(), "reitos_gate_offloaded", int)())
 
 
@@ -154,6 +178,7 @@ def parked() -> Iterator[None]:
     assert gate is not None
     gate.reitos_gate_park_alone()
     try:
+        mark_unused_blocks()
         yield
     finally:
         gate.reitos_gate_unpark()
@@ -241,6 +266,7 @@ def _trimmer(log: Callable[[str], None]) -> Any:
         try:
             if not released():  # the wait for the GIL may have outlasted the shim's patience
                 free_cached_blocks()
+                mark_unused_blocks()  # those that share a segment with a tensor
         except Exception as error:
             log(f"cannot free cached GPU memory: {error}")
 

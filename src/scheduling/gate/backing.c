@@ -1,6 +1,7 @@
 #include "gate/backing.h"
 
-#include "gate/boundaries.h"
+#include <sys/param.h>
+
 #include "gate/client.h"
 #include "gate/offload.h"
 #include "gate/own_cache.h"
@@ -8,11 +9,15 @@
 #include "gate/regions.h"
 
 #define NOT_BACKED (-1)
+#define PIECE_BYTES_MAX (64ULL << 20)
+#define PIECES_PER_GPU 256 /* a GPU of less than 16 GiB gets smaller pieces */
 #define POINTER_ATTRIBUTE_P2P_TOKENS 5
 #define POINTER_ATTRIBUTE_BUFFER_ID 7
+#define POINTER_ATTRIBUTE_DEVICE_ORDINAL 9
 
-/* For each device, those that have enabled peer access to it. Guarded by the regions' lock. */
-static uint64_t peers[GATE_DEVICES_MAX];
+/* For each device, those that have enabled peer access to it. Changed under the regions' lock. */
+static _Atomic uint64_t peers[GATE_DEVICES_MAX];
+static atomic_bool has_blocks;
 
 static uint64_t word(const struct driver_call *call, int index)
 {
@@ -21,11 +26,7 @@ static uint64_t word(const struct driver_call *call, int index)
 
 static bool is_wanted(void)
 {
-    unsigned when = client_page->backing;
-    bool is_rank = client_page->hazards || boundaries_is_rank();
-    if (when != GATE_BACK_ALWAYS && !(when == GATE_BACK_RANKS && is_rank))
-        return false;
-    return driver_calls() && own_cache_is_caller();
+    return client_page->backing && driver_calls() && own_cache_is_caller();
 }
 
 static bool has_attribute(int attribute, int device)
@@ -60,24 +61,30 @@ static bool describe_block(struct region *r)
             has_attribute(CU_DEVICE_ATTRIBUTE_GPU_DIRECT_RDMA_WITH_CUDA_VMM_SUPPORTED, device)};
     if (driver_calls()->get_granularity(&granularity, &r->properties, 0) || !granularity)
         return false;
-    return r->size && r->size % granularity == 0;
+    uint64_t piece = client_page->obtainable / PIECES_PER_GPU;
+    r->size = roundup(piece && piece < PIECE_BYTES_MAX ? piece : PIECE_BYTES_MAX, granularity);
+    return r->block_size && r->block_size % granularity == 0;
+}
+
+static int create_piece(struct region *piece, void *unused)
+{
+    (void)unused;
+    return driver_calls()->create(&piece->handle, piece->size, &piece->properties, 0);
 }
 
 static int create_block(struct region *r)
 {
-    int result = driver_calls()->create(&r->handle, r->size, &r->properties, 0);
-    if (result)
-        return result == CUDA_ERROR_OUT_OF_MEMORY ? result : NOT_BACKED;
+    has_blocks = true;
     regions_lock();
     r->readers = 1ULL << r->properties.device | peers[r->properties.device];
-    bool is_added = regions_add_mapped(r);
+    int result = regions_add_block(r, create_piece, NULL);
     regions_unlock();
-    return is_added ? 0 : NOT_BACKED;
+    return result && result != CUDA_ERROR_OUT_OF_MEMORY ? NOT_BACKED : result;
 }
 
 static int allocate(const struct driver_call *call)
 {
-    struct region block = {.size = word(call, 1)};
+    struct region block = {.block_size = word(call, 1)};
     bool is_backed = call->args[0] && is_wanted() && describe_block(&block) && offload_start();
     int result = is_backed ? create_block(&block) : NOT_BACKED;
     if (result == NOT_BACKED)
@@ -85,21 +92,6 @@ static int allocate(const struct driver_call *call)
     if (!result)
         *(uint64_t *)call->args[0] = block.address;
     return result;
-}
-
-static int destroy_block(struct region *r)
-{
-    const struct driver_calls *cu = driver_calls();
-    int result = 0;
-    if (!r->is_offloaded) {
-        result = cu->unmap(r->address, r->size);
-        if (result)
-            return result;
-        result = cu->release(r->handle);
-    }
-    int freed = cu->free_addresses(r->address, r->size);
-    regions_remove(r);
-    return result ? result : freed;
 }
 
 static int await_work(void *context)
@@ -115,7 +107,7 @@ static int await_work(void *context)
 static struct region *find_block(uint64_t address)
 {
     struct region *r = regions_find(address);
-    return r && r->owns_addresses && r->address == address ? r : NULL;
+    return r && r->owns_addresses && r->address - r->offset == address ? r : NULL;
 }
 
 /* cuMemFree() waits for work that may still use the memory, whereas cuMemUnmap() does not. */
@@ -131,7 +123,7 @@ static int free_block(const struct driver_call *call)
     regions_lock();
     r = find_block(word(call, 0));
     if (r && !result)
-        result = destroy_block(r);
+        result = regions_free_block(word(call, 0), r->block_size);
     regions_unlock();
     return result;
 }
@@ -144,8 +136,8 @@ void backing_drop_context(const void *context)
         if (!context || r->context != context)
             continue;
         r->is_pinned = true; /* whatever remains cannot be copied without its context */
-        if (r->owns_addresses)
-            destroy_block(r);
+        if (r->owns_addresses && !r->offset) /* the block's other pieces precede it in the list */
+            regions_free_block(r->address, r->block_size);
     }
     regions_unlock();
 }
@@ -174,6 +166,26 @@ static int enable_peer_access(const struct driver_call *call)
     }
     regions_unlock();
     return result;
+}
+
+static int find_owner(uint64_t address)
+{
+    static _Atomic(void *) cache;
+    static const char name[] = "cuPointerGetAttribute";
+    int (*get)(int *, int, uint64_t) = hooks_wrap(name, 0, hooks_unhooked(&cache, name));
+    int device;
+    return get && get(&device, POINTER_ATTRIBUTE_DEVICE_ORDINAL, address) == 0 ? device : -1;
+}
+
+bool backing_needs_peer_copy(uint64_t to, uint64_t from, int *to_device, int *from_device)
+{
+    if (!has_blocks || reitos_gate_device_count() < 2)
+        return false;
+    *to_device = find_owner(to);
+    *from_device = find_owner(from);
+    if (*to_device == *from_device || (unsigned)(*to_device | *from_device) >= GATE_DEVICES_MAX)
+        return false;
+    return !(peers[*to_device] >> *from_device & 1);
 }
 
 /* ---- memory that the program maps itself; a region's alias is its own address ---- */
@@ -205,6 +217,7 @@ static int create_handle(const struct driver_call *call)
     if (result || properties->location_type != CU_MEM_LOCATION_TYPE_DEVICE || !is_wanted())
         return result;
     struct region segment = {.size = word(call, 1), .properties = *properties, .handle = *handle};
+    segment.block_size = segment.size;
     if ((unsigned)properties->device >= GATE_DEVICES_MAX || !offload_start())
         return 0;
     regions_lock();
@@ -229,11 +242,6 @@ static int map_handle(const struct driver_call *call)
     return result;
 }
 
-static bool overlaps(const struct region *r, uint64_t address, uint64_t size)
-{
-    return r->address && (r->address - address < size || address - r->address < r->size);
-}
-
 static void record_access(struct region *r, const struct memory_access *access)
 {
     if (access->location_type == CU_MEM_LOCATION_TYPE_DEVICE &&
@@ -251,7 +259,7 @@ static int set_access(const struct driver_call *call)
     regions_lock();
     foreach_region(r)
     {
-        if (result || !overlaps(r, word(call, 0), word(call, 1)))
+        if (result || !region_block_overlaps(r, word(call, 0), word(call, 1)))
             continue;
         for (size_t i = 0; i < word(call, 3); i++)
             record_access(r, &access[i]);
@@ -266,7 +274,7 @@ static int unmap_range(const struct driver_call *call)
     int result = driver_call_run(call);
     foreach_region(r)
     {
-        if (!result && overlaps(r, word(call, 0), word(call, 1)))
+        if (!result && region_block_overlaps(r, word(call, 0), word(call, 1)))
             r->address = r->readers = 0;
     }
     regions_unlock();
@@ -302,22 +310,39 @@ static int run_pinned(const struct driver_call *call, uint64_t address, uint64_t
     if (client_is_copying())
         return driver_call_run(call); /* a save asks for ranges, and keeps nothing */
     regions_lock();
-    foreach_region(r)
-    {
-        r->is_pinned |= overlaps(r, address, size);
-    }
+    regions_pin(address, size);
     regions_unlock();
     return driver_call_run(call);
 }
 
-static int pin_second_argument(const struct driver_call *call)
+/* No handle covers a block of several pieces. The driver's answer for cuMemAlloc() is the same. */
+static int retain_handle(const struct driver_call *call)
 {
-    return run_pinned(call, word(call, 1), 1);
+    regions_lock();
+    const struct region *r = regions_find(word(call, 1));
+    bool is_piece = r && r->size != r->block_size;
+    regions_unlock();
+    return is_piece ? CUDA_ERROR_INVALID_VALUE : run_pinned(call, word(call, 1), 1);
 }
 
 static int pin_third_argument(const struct driver_call *call)
 {
     return run_pinned(call, word(call, 2), 1);
+}
+
+/* The driver would report only one piece. */
+static int get_range(const struct driver_call *call)
+{
+    int result = pin_third_argument(call);
+    uint64_t *base = call->args[0], *size = call->args[1];
+    regions_lock();
+    const struct region *r = result ? NULL : regions_find(word(call, 2));
+    if (r && base)
+        *base = r->address - r->offset;
+    if (r && size)
+        *size = r->block_size;
+    regions_unlock();
+    return result;
 }
 
 static int export_range(const struct driver_call *call)
@@ -357,9 +382,9 @@ backing_handler *backing_find_handler(const char *name, const struct call_rule *
                     {"cuMemUnmap", unmap_range},
                     {"cuMemRelease", release_handle},
                     {"cuMemExportToShareableHandle", export_handle},
-                    {"cuMemRetainAllocationHandle", pin_second_argument},
+                    {"cuMemRetainAllocationHandle", retain_handle},
                     {"cuMemGetHandleForAddressRange", export_range},
-                    {"cuMemGetAddressRange", pin_third_argument},
+                    {"cuMemGetAddressRange", get_range},
                     {"cuPointerSetAttribute", pin_third_argument},
                     {"cuPointerGetAttribute", get_pointer_attribute},
                     {"cuMulticastBindAddr", bind_range}};

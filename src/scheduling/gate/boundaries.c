@@ -18,11 +18,6 @@ static bool is_launched(void)
     return getenv("WORLD_SIZE") || getenv("OMPI_COMM_WORLD_SIZE") || getenv("PMI_SIZE");
 }
 
-bool boundaries_is_rank(void)
-{
-    return group_size || is_launched();
-}
-
 static enum gate_role find_role(void)
 {
     if (group_size)

@@ -14,8 +14,6 @@
 
 #include "gate/client.h"
 
-/* Whether the process is in a process group, or a launcher has started it for one. */
-bool boundaries_is_rank(void);
 void boundaries_publish(struct gate_page *page); /* in the new page, at cuInit */
 
 /* `size` is that of the process's group, or 0 outside one. The count of boundaries restarts. */

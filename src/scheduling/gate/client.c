@@ -26,7 +26,7 @@ static pthread_mutex_t request_lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool initialized, gated, has_context, host_memory_mapped, exiting, growing;
 static atomic_bool cancelled; /* an interrupt has made a call fail */
 static atomic_bool claiming;  /* see claims.h */
-static atomic_uint epoch, device_count, capture_queries;
+static atomic_uint epoch, admissions, device_count, capture_queries;
 static GATE_THREAD_LOCAL bool copying, locking_staging, trimming, no_queue;
 /* Constant once `device_count` is set. */
 static char home_devices[GATE_TEXT_MAX], initial_setting[GATE_TEXT_MAX];
@@ -170,10 +170,10 @@ static void leave_queue(void)
 static bool continue_without_shim(void)
 {
     bool can_continue = client_page->flags & GATE_RESIDENT;
+    if (claiming && !can_continue)
+        can_continue = !has_context || self_restore(home_devices);
     if (offload_is_engaged())
         can_continue = offload_return_alone();
-    else if (claiming && !can_continue)
-        can_continue = !has_context || self_restore(home_devices);
     client_report(can_continue
                       ? "the GPU scheduler has stopped; continuing without a lease"
                       : "the GPU scheduler has stopped; start reitosd and run this program again");
@@ -354,6 +354,7 @@ int client_admit(enum call_class kind, bool interruptible)
         if (refusal)
             return refusal;
     }
+    admissions += !trimming;
     unsigned marks = copying ? GATE_USED : GATE_USED | GATE_DIRTY;
     if (!trimming && (client_page->flags & marks) != marks)
         client_page->flags |= marks;
@@ -377,6 +378,12 @@ unsigned reitos_gate_epoch(void)
     if (atomic_fetch_and(&client_page->flags, ~(unsigned)GATE_DIRTY) & GATE_DIRTY)
         epoch++;
     return epoch;
+}
+
+/* Calls take the fast path only while the page is dirty, and then the epoch changes. */
+unsigned reitos_gate_stamp(void)
+{
+    return reitos_gate_epoch() + admissions;
 }
 
 unsigned reitos_gate_device_count(void)

@@ -12,6 +12,7 @@
 #define GATE_THREAD_LOCAL __thread __attribute__((tls_model("initial-exec")))
 
 enum {
+    CUDA_ERROR_INVALID_VALUE = 1,
     CUDA_ERROR_OUT_OF_MEMORY = 2,
     CUDA_ERROR_DEINITIALIZED = 4,
     CUDA_ERROR_DEVICE_UNAVAILABLE = 46, /* PyTorch raises an exception, and can try again */
@@ -48,6 +49,7 @@ bool client_start_thread(void *(*run)(void *arg), void *arg); /* it gets no sign
 
 /* For the state code in kernels; python/reitos/resources/gate.py describes them. */
 GATE_EXPORT unsigned reitos_gate_epoch(void);
+GATE_EXPORT unsigned reitos_gate_stamp(void); /* like the epoch, but saves and restores count too */
 GATE_EXPORT unsigned reitos_gate_device_count(void); /* 0 before cuInit */
 GATE_EXPORT int reitos_gate_released(void);
 GATE_EXPORT unsigned reitos_gate_capture_queries(void);

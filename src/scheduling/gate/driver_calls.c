@@ -27,6 +27,8 @@ static void find_all(void)
                                   .synchronize = find("cuCtxSynchronize"),
                                   .copy_to_host = find("cuMemcpyDtoH_v2"),
                                   .copy_to_device = find("cuMemcpyHtoD_v2"),
+                                  .lock_host = find("cuMemHostRegister_v2"),
+                                  .unlock_host = find("cuMemHostUnregister"),
                                   .get_granularity = find("cuMemGetAllocationGranularity"),
                                   .reserve_addresses = find("cuMemAddressReserve"),
                                   .free_addresses = find("cuMemAddressFree"),

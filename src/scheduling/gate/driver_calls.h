@@ -9,6 +9,7 @@
 #define CU_MEM_ALLOCATION_TYPE_PINNED 1
 #define CU_MEM_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR 1
 #define CU_MEM_LOCATION_TYPE_DEVICE 1
+#define CU_MEMHOSTREGISTER_PORTABLE 1
 #define CU_MEM_ACCESS_FLAGS_PROT_READWRITE 3
 #define CU_DEVICE_ATTRIBUTE_VIRTUAL_MEMORY_MANAGEMENT_SUPPORTED 102
 #define CU_DEVICE_ATTRIBUTE_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR_SUPPORTED 103
@@ -34,6 +35,8 @@ struct driver_calls {
     int (*synchronize)(void);
     int (*copy_to_host)(void *to, uint64_t from, size_t size);
     int (*copy_to_device)(uint64_t to, const void *from, size_t size);
+    int (*lock_host)(void *address, size_t size, unsigned flags);
+    int (*unlock_host)(void *address);
     int (*get_granularity)(size_t *bytes, const struct memory_properties *properties, int option);
     int (*reserve_addresses)(uint64_t *address, size_t size, size_t alignment, uint64_t hint,
                              uint64_t flags);

@@ -43,5 +43,6 @@ int hooks_dispatch(DRIVER_PARAMS, double slot);
 
 extern const driver_fn hook_thunks[HOOKS_MAX]; /* thunks.c: each passes its index as `slot` */
 dlsym_fn libc_dlsym(void);                     /* lookup.c */
+bool lookup_is_in_library(const void *address, const char *name); /* a part of its path */
 
 #endif

@@ -26,7 +26,7 @@ dlsym_fn libc_dlsym(void)
     return found;
 }
 
-static bool is_in_library(const void *address, const char *name)
+bool lookup_is_in_library(const void *address, const char *name)
 {
     Dl_info info;
     return address && dladdr(address, &info) && strstr(info.dli_fname, name);
@@ -36,7 +36,7 @@ static bool is_in_library(const void *address, const char *name)
 static bool is_of_driver(void *handle, const void *symbol)
 {
     struct link_map *library;
-    if (is_in_library(symbol, DRIVER))
+    if (lookup_is_in_library(symbol, DRIVER))
         return true;
     return dlinfo(handle, RTLD_DI_LINKMAP, &library) == 0 && strstr(library->l_name, DRIVER);
 }
@@ -48,14 +48,14 @@ __attribute__((noinline)) static void *find_and_wrap(void *handle, const char *n
     if (!symbol)
         return NULL;
     /* These may only forward to a second library, as is reported of WSL2. */
-    if (is_in_library(caller, DRIVER) || is_in_library(caller, NVML))
+    if (lookup_is_in_library(caller, DRIVER) || lookup_is_in_library(caller, NVML))
         return symbol;
     if (name[0] == 'n')
         return nvml_memory_wrap(handle, name, nvml_index_wrap(handle, name, symbol));
     if (!is_of_driver(handle, symbol))
         return symbol;
     /* NCCL has its own copy of the runtime, which finds the driver when NCCL is first used. */
-    if (is_in_library(caller, "libnccl.so"))
+    if (lookup_is_in_library(caller, "libnccl.so"))
         meter_note_nccl();
     return hooks_wrap(name, 0, symbol);
 }

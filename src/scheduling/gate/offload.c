@@ -1,9 +1,7 @@
 #include "gate/offload.h"
 
-#include <errno.h>
 #include <linux/futex.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/param.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -17,7 +15,6 @@
 #define DRAIN_POLLS_MAX 25000 /* five seconds */
 #define RETURN_POLL_US 200000
 #define RETURN_POLLS_MAX 300
-#define POPULATE_WRITE 23 /* MADV_POPULATE_WRITE, since Linux 5.14 */
 
 atomic_uint offload_calls;
 static atomic_bool is_started;
@@ -32,19 +29,35 @@ static bool take_step(unsigned *seen, enum gate_offload step)
     return true;
 }
 
-/* Calls `visit` for each region with a host copy, in its context, until one fails. */
-static int visit_copies(int (*visit)(struct region *r))
+static void *find_context(const struct region *r)
+{
+    return r->context ? r->context : meter_primary_context(r->properties.device);
+}
+
+/* Calls `visit` for each region that is moving, in its context, until one fails. */
+static int visit_moving(int (*visit)(struct region *r))
 {
     foreach_region(r)
     {
-        if (!r->host_copy)
+        if (!r->is_moving)
             continue;
-        void *context = r->context ? r->context : meter_primary_context(r->properties.device);
-        int result = driver_calls()->set_context(context);
+        int result = driver_calls()->set_context(find_context(r));
         if (result || (result = visit(r)))
             return result;
     }
     return 0;
+}
+
+static int finish_step(int result)
+{
+    foreach_region(r)
+    {
+        r->is_moving = false;
+        if (!r->is_stale && !r->is_staged)
+            region_free_host_copy(r);
+    }
+    regions_unlock();
+    return result;
 }
 
 static int await_work(struct region *r)
@@ -65,20 +78,42 @@ static bool await_calls(unsigned request)
     return !offload_calls;
 }
 
-/* The pages are touched now, so that a shortage shows while the GPU still has the contents. */
-static bool reserve_host_copy(struct region *r)
+void reitos_gate_mark_unused(uint64_t address, uint64_t size, unsigned stamp)
 {
-    void *copy = mmap(NULL, r->size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    if (copy == MAP_FAILED)
-        return false;
-    r->host_copy = copy;
-    madvise(copy, r->size, MADV_DONTFORK); /* these two only save time and memory */
-    madvise(copy, r->size, MADV_HUGEPAGE);
-    return madvise(copy, r->size, POPULATE_WRITE) == 0 || errno == EINVAL;
+    regions_lock();
+    foreach_region(r)
+    {
+        if (r->address >= address && r->address + r->size <= address + size)
+            r->unused_at = stamp;
+    }
+    regions_unlock();
+}
+
+/* Adds either blank regions or the others to the `chosen` bytes until those suffice, and returns
+ * the sum. The order is always the same, so that the staged regions are chosen again. */
+static uint64_t choose_regions(uint64_t chosen, bool is_blank)
+{
+    uint64_t target = client_page->offload_target;
+    unsigned stamp = reitos_gate_stamp();
+    foreach_region(r)
+    {
+        if (target && chosen >= target)
+            break;
+        if (r->is_moving || !region_is_offloadable(r) || (is_blank && r->unused_at != stamp))
+            continue;
+        r->is_moving = true;
+        r->is_blank = is_blank;
+        chosen += r->size;
+    }
+    return chosen;
 }
 
 static int copy_to_host(struct region *r)
 {
+    if (r->is_blank)
+        return 0;
+    if (!region_reserve_host_copy(r))
+        return GATE_OFFLOAD_NO_HOST_MEMORY;
     return driver_calls()->copy_to_host(r->host_copy, r->address, r->size);
 }
 
@@ -87,23 +122,20 @@ static int free_on_device(struct region *r)
 {
     if (driver_calls()->unmap(r->address, r->size))
         return 0;
-    r->is_offloaded = true;
+    r->is_offloaded = r->is_stale = true;
     return driver_calls()->release(r->handle);
 }
 
 static int move_out(unsigned *request)
 {
-    foreach_region(r)
-    {
-        if (region_is_offloadable(r) && !reserve_host_copy(r))
-            return GATE_OFFLOAD_NO_HOST_MEMORY;
-    }
-    int result = visit_copies(await_work);
-    if (result || (result = visit_copies(copy_to_host)))
+    uint64_t chosen = choose_regions(client_page->offloaded, true);
+    choose_regions(chosen, false);
+    int result = visit_moving(await_work);
+    if (result || (result = visit_moving(copy_to_host)))
         return result;
     if (!take_step(request, GATE_OFFLOAD_COMMITTED))
         return GATE_OFFLOAD_BUSY;
-    return visit_copies(free_on_device);
+    return visit_moving(free_on_device);
 }
 
 /* Waiting for the GPU's work would invalidate a graph that is being captured. */
@@ -112,14 +144,7 @@ static int offload(unsigned *request)
     if (!await_calls(*request) || meter_capturing())
         return GATE_OFFLOAD_BUSY;
     regions_lock();
-    int result = move_out(request);
-    foreach_region(r)
-    {
-        if (!r->is_offloaded)
-            region_free_host_copy(r);
-    }
-    regions_unlock();
-    return result;
+    return finish_step(move_out(request));
 }
 
 /* ---- back to the GPU ---- */
@@ -140,7 +165,7 @@ static int put_on_device(struct region *r)
 
 static int copy_to_device(struct region *r)
 {
-    return driver_calls()->copy_to_device(r->address, r->host_copy, r->size);
+    return r->is_blank ? 0 : driver_calls()->copy_to_device(r->address, r->host_copy, r->size);
 }
 
 static int take_back(struct region *r)
@@ -153,20 +178,22 @@ static int take_back(struct region *r)
 static int reload(void)
 {
     regions_lock();
-    int result = visit_copies(put_on_device);
-    if (!result)
-        result = visit_copies(copy_to_device);
-    if (!result) /* a copy from pageable memory may return before it has reached the GPU */
-        result = visit_copies(await_work);
-    if (result)
-        visit_copies(take_back);
     foreach_region(r)
     {
-        if (!result)
-            region_free_host_copy(r);
+        r->is_moving = r->is_stale;
     }
-    regions_unlock();
-    return result;
+    int result = visit_moving(put_on_device);
+    if (!result)
+        result = visit_moving(copy_to_device);
+    if (!result) /* a copy from pageable memory may return before it has reached the GPU */
+        result = visit_moving(await_work);
+    if (result)
+        visit_moving(take_back);
+    foreach_region(r)
+    {
+        r->is_stale &= result != 0;
+    }
+    return finish_step(result);
 }
 
 /* ---- reading ---- */
@@ -178,16 +205,24 @@ int reitos_gate_offloadable(void)
 
 int reitos_gate_offloaded(void)
 {
-    return gate_offload_step(client_page->offload_step) == GATE_OFFLOAD_AWAY;
+    enum gate_offload step = gate_offload_step(client_page->offload_step);
+    return client_page->offloaded && step != GATE_OFFLOAD_IN;
 }
 
-/* A pinned region has stayed on the GPU, where the context can still read it. */
+/* The context can still read a region that has stayed on the GPU, and no work changes it. */
 static bool read_region(const struct region *r, char *target, uint64_t source, uint64_t size)
 {
-    if (!r->is_offloaded)
-        return driver_calls()->copy_to_host(target, source, size) == 0;
-    memcpy(target, (char *)r->host_copy + (source - r->address), size);
-    return true;
+    if (r->is_stale) {
+        if (!r->is_blank) /* otherwise any contents will do */
+            memcpy(target, (char *)r->host_copy + (source - r->address), size);
+        return true;
+    }
+    void *context = find_context(r);
+    if (driver_calls()->push_context(context))
+        return false;
+    int result = driver_calls()->copy_to_host(target, source, size);
+    driver_calls()->pop_context(&context);
+    return result == 0;
 }
 
 int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size)

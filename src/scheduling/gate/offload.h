@@ -1,13 +1,13 @@
-/* Offloading: copies the process's regions (regions.h) to host memory and frees them on the GPU,
- * and later puts them back at the same addresses. The context, and all other memory, stay.
+/* Offloading: copies some of the process's regions (regions.h) to host memory and frees them on the
+ * GPU, and later puts them back at the same addresses. The context, and all other memory, stay.
  *
  * The normal path, through the steps of `offload_step` in the shared page (protocol.h):
  *
- * 1. The shim asks for GATE_OFFLOAD_OUT, and closes the gate.
+ * 1. The shim sets `offload_target`, asks for GATE_OFFLOAD_OUT, and closes the gate.
  * 2. A native thread waits until no call is inside the driver, and the GPU's work has finished. It
- *    reserves the host memory, and copies.
+ *    chooses regions up to the target, unused ones first, and copies those that hold data.
  * 3. It commits, unmaps the regions, and reports GATE_OFFLOAD_AWAY. The program's other threads run
- *    on, and wait in the gate at their next use of the GPU.
+ *    on, and wait in the gate at their next use of the GPU. The shim may repeat step 1 for more.
  * 4. With a new lease, the shim asks for GATE_OFFLOAD_IN, and opens the gate after the answer.
  *
  * Before the commit, any failure leaves the memory as it was, and the shim may withdraw. If step 4
@@ -38,9 +38,13 @@ static inline bool offload_is_engaged(void)
 bool offload_return_alone(void);
 void offload_reset_after_fork(void);
 
-/* Whether there is memory to offload; whether it is on the host, and not yet on its way back. */
+/* Whether there is memory to offload; whether some is on the host, and not yet on its way back. */
 GATE_EXPORT int reitos_gate_offloadable(void);
 GATE_EXPORT int reitos_gate_offloaded(void);
+/* Declares that a range holds no data, so that its regions are offloaded without a copy. `stamp` is
+ * the reitos_gate_stamp() from before the caller found that out. Any later use of the GPU cancels
+ * the declaration. Any thread. */
+GATE_EXPORT void reitos_gate_mark_unused(uint64_t address, uint64_t size, unsigned stamp);
 /* Copies device memory to `target` without a lease, for a savepoint. Returns false if the process
  * is not offloaded, or the range is not wholly in regions. Any thread. */
 GATE_EXPORT int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size);

@@ -87,14 +87,15 @@ enum gate_yield {
     GATE_YIELD_EXIT   /* it cannot be checkpointed */
 };
 
-/* Which processes make their allocations offloadable; see backing.h. */
-enum gate_backing { GATE_BACK_NONE, GATE_BACK_RANKS, GATE_BACK_ALWAYS };
+/* Whether processes make their allocations offloadable; see backing.h. An earlier shim may send 1,
+ * for ranks only, which now counts as GATE_BACK_ALWAYS. */
+enum gate_backing { GATE_BACK_NONE, GATE_BACK_ALWAYS = 2 };
 
 /* The steps of offload.h. The page has them in the low bits of a word whose other bits number the
  * requests, so that a late answer cannot be taken for that of the next request. */
 enum gate_offload {
     GATE_OFFLOAD_NONE,      /* the memory is on the GPU */
-    GATE_OFFLOAD_OUT,       /* set by the shim, which may go back to the step before */
+    GATE_OFFLOAD_OUT,       /* set by the shim after NONE or AWAY, to which it may go back */
     GATE_OFFLOAD_COMMITTED, /* it may no longer */
     GATE_OFFLOAD_AWAY,
     GATE_OFFLOAD_IN /* set by the shim */
@@ -170,6 +171,7 @@ struct gate_page {
     _Atomic uint64_t park_at;                /* set by the shim: wait from this one on; 0: never */
     atomic_uint park_changes;                /* the shim increments and wakes it afterwards */
     atomic_uint boundary_wait_ms;            /* for a process that is no rank to park */
+    _Atomic uint64_t offload_target; /* set by the shim: what `offloaded` is to reach; 0: all */
 };
 
 /* The size of the page's file, which a shim of the previous release insists on. The later fields

@@ -21,7 +21,8 @@ struct ipc_handle { /* as large as CUipcMemHandle */
     uint64_t magic, address, size;
     uint64_t pid; /* of the exporter, because a later process may get the same socket name */
     char socket_name[NAME_BYTES];
-    char unused[32 - NAME_BYTES];
+    uint64_t piece_size; /* 0 from an earlier release, whose blocks have one piece */
+    char unused[16];
 };
 
 /* Both are constant once the server runs. */
@@ -99,11 +100,15 @@ int region_sharing_export(const struct driver_call *call)
     bool is_block = r && r->owns_addresses;
     bool is_served = is_block && start_server();
     if (is_served) {
-        struct ipc_handle handle = {
-            .magic = MAGIC, .address = r->address, .size = r->size, .pid = (uint64_t)getpid()};
+        r = regions_find(r->address - r->offset);
+        struct ipc_handle handle = {.magic = MAGIC,
+                                    .address = r->address,
+                                    .size = r->block_size,
+                                    .pid = (uint64_t)getpid(),
+                                    .piece_size = r->size};
         memcpy(handle.socket_name, listener_address.sun_path, NAME_BYTES);
         memcpy(call->args[0], &handle, sizeof handle);
-        r->is_pinned = true;
+        regions_pin(r->address, 1);
     }
     regions_unlock();
     if (!is_block)
@@ -160,6 +165,23 @@ static int ask_exporter(const struct ipc_handle *handle)
     return memory;
 }
 
+/* The exporter may be importing from this process, which needs the lock to answer. */
+static int import_piece(struct region *piece, void *block)
+{
+    struct ipc_handle wanted = *(struct ipc_handle *)block;
+    wanted.address += piece->offset;
+    wanted.size = piece->size;
+    regions_unlock();
+    int memory = ask_exporter(&wanted);
+    regions_lock();
+    if (memory < 0)
+        return CUDA_ERROR_INVALID_HANDLE;
+    int result = driver_calls()->import_handle(&piece->handle, memory,
+                                               CU_MEM_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR);
+    close(memory);
+    return result;
+}
+
 /* The handle is passed by value, which the two architectures do differently. */
 static struct ipc_handle read_handle_argument(const struct driver_call *call)
 {
@@ -178,23 +200,18 @@ int region_sharing_import(const struct driver_call *call)
     struct ipc_handle handle = read_handle_argument(call);
     if (handle.magic != MAGIC || !cu || !call->args[0])
         return driver_call_run(call);
-    struct region r = {.size = handle.size, .is_pinned = true, .properties.device = -1};
+    struct region r = {.size = handle.piece_size ? handle.piece_size : handle.size,
+                       .block_size = handle.size,
+                       .is_pinned = true,
+                       .properties.device = -1};
     int device, result = cu->get_context(&r.context);
     if (result || (result = cu->get_device(&device)))
         return result;
-    int memory = ask_exporter(&handle);
-    if (memory < 0)
-        return CUDA_ERROR_INVALID_HANDLE;
-    result = cu->import_handle(&r.handle, memory, CU_MEM_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR);
-    close(memory);
-    if (result)
-        return result;
     r.readers = 1ULL << (unsigned)device % GATE_DEVICES_MAX;
     regions_lock();
-    bool is_added = regions_add_mapped(&r);
+    result = regions_add_block(&r, import_piece, &handle);
     regions_unlock();
-    if (!is_added)
-        return CUDA_ERROR_OPERATING_SYSTEM;
-    *(uint64_t *)call->args[0] = r.address;
-    return 0;
+    if (!result)
+        *(uint64_t *)call->args[0] = r.address;
+    return result;
 }

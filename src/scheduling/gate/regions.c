@@ -1,13 +1,19 @@
 #include "gate/regions.h"
 
+#include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 
 #include "gate/client.h"
 
+#define STAGING_BYTES_MAX (2ULL << 30) /* of page-locked host copies */
+#define POPULATE_WRITE 23              /* MADV_POPULATE_WRITE, since Linux 5.14 */
+
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct region *regions;
+static uint64_t staging_bytes;
 
 void regions_lock(void)
 {
@@ -34,6 +40,7 @@ void regions_reset_after_fork(void)
 {
     pthread_mutex_init(&lock, NULL);
     regions = NULL;
+    staging_bytes = 0;
 }
 
 struct region *regions_first(void)
@@ -62,20 +69,54 @@ struct region *regions_add(const struct region *contents)
     return r;
 }
 
-bool regions_add_mapped(struct region *contents)
+/* After a failure, the handle has been released. */
+static int add_piece(const struct region *piece)
+{
+    int result = region_map(piece);
+    if (!result && !regions_add(piece)) {
+        driver_calls()->unmap(piece->address, piece->size);
+        result = CUDA_ERROR_OUT_OF_MEMORY;
+    }
+    if (result)
+        driver_calls()->release(piece->handle);
+    return result;
+}
+
+int regions_add_block(struct region *first, int (*get_handle)(struct region *piece, void *arg),
+                      void *arg)
+{
+    first->owns_addresses = true;
+    int result = driver_calls()->reserve_addresses(&first->address, first->block_size, 0, 0, 0);
+    if (result)
+        return result;
+    for (struct region piece = *first; !result && piece.offset < piece.block_size;) {
+        piece.size = MIN(piece.size, piece.block_size - piece.offset);
+        result = get_handle(&piece, arg);
+        if (!result)
+            result = add_piece(&piece);
+        piece.address += piece.size;
+        piece.offset += piece.size;
+    }
+    if (result)
+        regions_free_block(first->address, first->block_size);
+    return result;
+}
+
+int regions_free_block(uint64_t address, size_t size)
 {
     const struct driver_calls *cu = driver_calls();
-    contents->owns_addresses = true;
-    bool is_reserved = cu->reserve_addresses(&contents->address, contents->size, 0, 0, 0) == 0;
-    bool is_mapped = is_reserved && region_map(contents) == 0;
-    if (is_mapped && regions_add(contents))
-        return true;
-    if (is_mapped)
-        cu->unmap(contents->address, contents->size);
-    if (is_reserved)
-        cu->free_addresses(contents->address, contents->size);
-    cu->release(contents->handle);
-    return false;
+    for (struct region *r = regions, *next; r; r = next) {
+        next = r->next;
+        if (r->address - address >= size)
+            continue;
+        if (!r->is_offloaded) {
+            int result = cu->unmap(r->address, r->size);
+            if (result || (result = cu->release(r->handle)))
+                return result;
+        }
+        regions_remove(r);
+    }
+    return cu->free_addresses(address, size);
 }
 
 void regions_remove(struct region *r)
@@ -88,9 +129,23 @@ void regions_remove(struct region *r)
     free(r);
 }
 
+bool region_block_overlaps(const struct region *r, uint64_t address, uint64_t size)
+{
+    uint64_t block = r->address - r->offset;
+    return r->address && (block - address < size || address - block < r->block_size);
+}
+
+void regions_pin(uint64_t address, uint64_t size)
+{
+    foreach_region(r)
+    {
+        r->is_pinned |= region_block_overlaps(r, address, size);
+    }
+}
+
 bool region_is_offloadable(const struct region *r)
 {
-    if (!r->address || r->is_pinned || r->is_offloaded)
+    if (!r->address || r->is_pinned || r->is_stale)
         return false;
     return r->readers >> r->properties.device & 1;
 }
@@ -116,9 +171,36 @@ int region_map(const struct region *r)
     return result;
 }
 
+/* The pages are touched now, so that a shortage shows while the GPU still has the contents. Locking
+ * them makes copies faster, but takes longer than one copy, so such memory is kept for reuse. */
+bool region_reserve_host_copy(struct region *r)
+{
+    if (r->host_copy)
+        return true;
+    void *copy = mmap(NULL, r->size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (copy == MAP_FAILED)
+        return false;
+    r->host_copy = copy;
+    madvise(copy, r->size, MADV_DONTFORK); /* these two only save time and memory */
+    madvise(copy, r->size, MADV_HUGEPAGE);
+    if (madvise(copy, r->size, POPULATE_WRITE) < 0 && errno != EINVAL)
+        return false;
+    r->is_staged = staging_bytes + r->size <= STAGING_BYTES_MAX &&
+                   driver_calls()->lock_host(copy, r->size, CU_MEMHOSTREGISTER_PORTABLE) == 0;
+    if (r->is_staged)
+        staging_bytes += r->size;
+    return true;
+}
+
 void region_free_host_copy(struct region *r)
 {
+    if (r->is_staged) {
+        driver_calls()->unlock_host(
+            r->host_copy); /* fails if the context has taken the lock along */
+        staging_bytes -= r->size;
+    }
     if (r->host_copy)
         munmap(r->host_copy, r->size);
     r->host_copy = NULL;
+    r->is_staged = false;
 }

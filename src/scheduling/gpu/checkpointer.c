@@ -485,11 +485,6 @@ bool checkpointer_testing(const struct checkpointer *c)
     return c->self_test == SELF_TEST_RUNNING;
 }
 
-bool checkpointer_has_passed(const struct checkpointer *c)
-{
-    return c->self_test == SELF_TEST_FINISHED && !checkpointer_unavailable(c);
-}
-
 char *checkpointer_take_notice(struct checkpointer *c)
 {
     return STEAL(c->trust.notice);

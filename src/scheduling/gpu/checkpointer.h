@@ -25,7 +25,6 @@ void checkpointer_prepare(struct checkpointer *c);
  * process is released before the test has passed. */
 void checkpointer_test(struct checkpointer *c, const char *gpu);
 bool checkpointer_testing(const struct checkpointer *c);
-bool checkpointer_has_passed(const struct checkpointer *c); /* and has not failed since */
 /* Once after the driver has failed, a text for users that the caller frees. Otherwise NULL. */
 char *checkpointer_take_notice(struct checkpointer *c);
 struct checkpoint_estimate {

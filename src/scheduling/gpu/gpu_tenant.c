@@ -192,7 +192,7 @@ static void announce_pause(struct gpu_tenant *t, int64_t now)
     } else if (!t->preempted_us) {
         log_info("a run is asked to pause", "tenant", t->loan->kernel, NULL);
         t->preempted_us = now;
-        t->offload.is_planned = t->loan->tenant.traits.residue != 0;
+        t->offload.is_planned = t->loan->tenant.traits.residue || tenant_prefers_offloading(t);
     }
     bool may_delay =
         t->preempted_us && !t->target && !t->offload.is_planned && !gpu_tenant_waits(t);
@@ -211,18 +211,18 @@ static bool continue_pause(struct gpu_tenant *t, int64_t now)
         return false;
     if (can_pause(t) && find_process(t, delays_pause))
         return true;
-    if (!gpu_tenant_can_checkpoint(t))
-        return t->offload.is_planned && tenant_offload(t, now);
+    if (t->offload.is_planned && tenant_offload(t, now))
+        return true;
+    if (!gpu_tenant_can_checkpoint(t) || tenant_has_offloaded_enough(t))
+        return false;
     tenant_swap_out_next(t);
     return true;
 }
 
-/* Frees the memory of an idle tenant that the driver cannot swap out: by offloading and, if that
- * has not freed enough, through its owner. Returns whether requests must wait. */
-static bool release_without_driver(struct gpu_tenant *t, bool awaits_save, int64_t now)
+/* Has the owner free the memory of an idle tenant that the driver cannot swap out, and for which
+ * offloading is not enough. Returns whether requests must wait. */
+static bool release_without_driver(struct gpu_tenant *t, int64_t now)
 {
-    if ((awaits_save && tenant_can_offload(t)) || tenant_offload(t, now))
-        return true;
     if (tenant_is_offloaded(t) && now - t->offload.finished_us < REPLAN_US)
         return true;
     /* A release ahead of demand is not worth a restart, and is about to be withdrawn. */
@@ -258,8 +258,12 @@ static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
     bool awaits_save = find_process(t, is_saving) && now - t->wanted_us <= SAVE_TIMEOUT_US;
     if (shrinking || (awaits_save && find_process(t, is_poisoned)))
         return true;
+    if (loan_status(t->loan)->left_share <= loan_status(t->loan)->keep_share)
+        return false; /* the demand has been met, and is about to be withdrawn */
+    if ((awaits_save && tenant_can_offload(t)) || tenant_offload(t, now))
+        return true;
     if (!gpu_tenant_can_checkpoint(t))
-        return release_without_driver(t, awaits_save, now);
+        return release_without_driver(t, now);
     if (!awaits_save)
         tenant_swap_out_next(t);
     return true;
@@ -575,6 +579,7 @@ static void reconcile(void *arg)
     bool active = loan_idle_devices(t->loan) || t->evicted_us ||
                   (loan_state(t->loan) && t->loan->implicit) || !list_empty(&t->processes);
     bool urgent = find_process(t, is_exiting) || find_process(t, delays_pause) ||
+                  (t->offload.deadline_us && !t->offload.has_asked) ||
                   (gpu_tenant_waits(t) && checkpointer_testing(t->host->checkpointer));
     if (active && !t->timer)
         t->timer =

@@ -83,7 +83,7 @@ struct gpu_tenant {
         int64_t started_us;  /* the attempt in progress */
         int64_t deadline_us; /* of that attempt */
         bool has_asked;      /* that attempt has reached the processes */
-        bool is_planned;     /* the scheduler has counted on a residue for the present pause */
+        bool is_planned;     /* the present pause is to be made by offloading */
         uint64_t park_at;    /* the boundary at which its ranks wait; 0: none */
         int64_t finished_us; /* a process was last offloaded */
         int64_t retry_us;    /* no attempt starts before this */

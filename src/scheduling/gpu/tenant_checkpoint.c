@@ -43,9 +43,7 @@ const char *tenant_checkpoint_obstacle(const struct gpu_tenant *t)
         return find_hazard(t);
     if (sys.mono_us() < t->retry_us)
         return t->failure;
-    if (checkpointer_unavailable(t->host->checkpointer))
-        return checkpointer_unavailable(t->host->checkpointer);
-    return find_process(t, is_offloaded) ? "its memory has been offloaded instead" : NULL;
+    return checkpointer_unavailable(t->host->checkpointer);
 }
 
 bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t)
@@ -178,7 +176,7 @@ static void finish_release(struct gpu_tenant *t, struct gate_process *p,
         t->retry_us = reply->result == CHECKPOINT_REFUSED ? sys.mono_us() + RETRY_US : INT64_MAX;
         return;
     }
-    uint64_t allocated = p->page->allocated;
+    uint64_t allocated = p->page->allocated - tenant_offloaded_bytes(p);
     p->checkpointed = true;
     if (sees_several(p)) { /* the helper measures and checks only the first GPU */
         p->restore_bytes = reply->bytes;
@@ -229,11 +227,11 @@ static void on_reply(void *arg, const struct checkpoint_reply *reply)
     } else {
         finish_release(t, p, reply);
     }
-    p->page->drained = p->checkpointed;
+    p->page->drained = p->checkpointed || is_offloaded(p);
     if (p->checkpointed)
         return;
     p->stalled = false;
-    if (p->has_context)
+    if (p->has_context && !is_offloaded(p))
         p->page->flags |= GATE_RESIDENT;
 }
 
@@ -246,7 +244,8 @@ static void submit(struct gpu_tenant *t, struct gate_process *p, uint64_t destin
         command.bytes = p->restore_bytes;
     } else {
         command.action = CHECKPOINT_RELEASE;
-        command.bytes = p->checkpoint_bytes = tenant_process_bytes(p);
+        p->checkpoint_bytes = tenant_process_bytes(p);
+        command.bytes = p->checkpoint_bytes - tenant_offloaded_bytes(p);
     }
     copy_uuid(t, p->devices, command.gpu, sizeof command.gpu);
     copy_uuid(t, destination, command.move_to, sizeof command.move_to);

@@ -1,14 +1,15 @@
-/* Offloads a tenant's processes (gate/offload.h) where the driver cannot checkpoint them.
+/* Offloads as much of a tenant's memory (gate/offload.h) as others lack, unless a checkpoint by the
+ * driver is cheaper or more must go than offloading can free.
  *
  * The normal path: when others need the memory, tenant_offload() parks the tenant's ranks, if it
  * has any, at one boundary (gate/boundaries.h), and waits briefly for other processes to reach one.
- * It then closes the gates and asks all processes at once. What they have not freed, such as their
- * contexts, is the *residue*, for which the scheduler keeps a share. Under the next lease,
+ * It then closes the gates and asks all processes at once, each for its part of what exceeds the
+ * loan's `keep_share`. If that share falls later, it asks again. Under the next lease,
  * tenant_reload() brings each process back, and the ranks leave their boundary together.
  *
- * If a rank does not arrive, or a process fails or is late, the attempt ends and the tenant runs
- * on. It cannot be offloaded for a time that doubles with each failure, so the scheduler tries the
- * next method. A reload that fails is repeated, and the process keeps its copy meanwhile.
+ * If a rank does not arrive, or a process fails or is late, the attempt ends and the tenant stays
+ * as it was. It cannot be offloaded for a time that doubles with each failure, so the scheduler
+ * tries the next method. A reload that fails is repeated, and the process keeps its copy meanwhile.
  */
 #include <assert.h>
 #include <limits.h>
@@ -28,6 +29,8 @@
 #define FIRST_ARRIVAL_US (20 * SCHED_SECOND) /* for any rank to reach a boundary */
 #define LAST_ARRIVAL_US (5 * SCHED_SECOND)   /* then for the others, while it waits */
 #define BOUNDARY_WAIT_MAX_US (30 * SCHED_SECOND)
+#define BRIEF_WAIT_US (100 * 1000LL)        /* for a boundary, */
+#define BRIEF_SHARE_MAX (SCHED_WHOLE / 4)   /* if no more than this is missing */
 #define COPY_TIMEOUT_US (10 * SCHED_SECOND) /* plus the next, for each GiB */
 #define COPY_TIMEOUT_US_PER_GIB (2 * SCHED_SECOND)
 #define RETRY_US (2 * SCHED_SECOND) /* after the first failure */
@@ -60,9 +63,9 @@ static uint64_t movable_bytes(const struct gate_process *p)
     return MIN(p->page->offloadable + p->page->offloaded, tenant_process_bytes(p));
 }
 
-static bool has_memory_to_offload(const struct gate_process *p)
+static bool can_free_more(const struct gate_process *p)
 {
-    return p->offload == OFFLOAD_NONE && movable_bytes(p);
+    return movable_bytes(p) && p->page->offloadable;
 }
 
 static bool is_rank(const struct gate_process *p)
@@ -130,25 +133,30 @@ static uint32_t find_residue(const struct gpu_tenant *t, bool is_expected)
 
 uint64_t tenant_offloaded_bytes(const struct gate_process *p)
 {
-    return p->offload == OFFLOAD_AWAY ? MIN(p->page->offloaded, tenant_process_bytes(p)) : 0;
+    bool is_staying_away = p->offload == OFFLOAD_AWAY || p->offload == OFFLOAD_LEAVING;
+    return is_staying_away ? MIN(p->page->offloaded, tenant_process_bytes(p)) : 0;
 }
 
 static bool is_away(const struct gate_process *p)
 {
-    return p->offload == OFFLOAD_AWAY && !is_exiting(p);
+    return is_present(p) && (p->offload == OFFLOAD_AWAY || tenant_offloaded_bytes(p));
+}
+
+static bool is_still_here(const struct gate_process *p)
+{
+    return movable_bytes(p) && !is_away(p);
 }
 
 bool tenant_is_offloaded(const struct gpu_tenant *t)
 {
-    return find_process(t, is_away) && !find_process(t, has_memory_to_offload) &&
-           !find_process(t, is_copying);
+    return find_process(t, is_away) && !find_process(t, is_still_here);
 }
 
 bool tenant_can_offload(const struct gpu_tenant *t)
 {
     if (!is_enabled(t) || sys.mono_us() < t->offload.retry_us || find_process(t, is_poisoned))
         return false;
-    if (!find_process(t, has_memory_to_offload) && !find_process(t, is_offloaded))
+    if (!find_process(t, is_still_here) && !find_process(t, is_away))
         return false;
     if (find_residue(t, true) > RESIDUE_MAX)
         return false;
@@ -167,26 +175,75 @@ uint32_t tenant_unmovable_share(const struct gpu_tenant *t)
     return tenant_is_offloaded(t) ? tenant_kept_share(t) : 0;
 }
 
-int64_t tenant_offload_cost_us(const struct gpu_tenant *t)
+static uint32_t find_missing_share(const struct gpu_tenant *t)
+{
+    uint32_t kept = tenant_kept_share(t);
+    return kept - MIN(kept, loan_status(t->loan)->keep_share);
+}
+
+bool tenant_has_offloaded_enough(const struct gpu_tenant *t)
+{
+    return tenant_is_offloaded(t) && !find_missing_share(t);
+}
+
+/* Each process frees the same fraction of what it can. One with several GPUs frees all, because the
+ * accounts do not say where its memory is. Even if nothing is missing, a process is only stopped
+ * by a request for something. */
+static uint64_t find_bytes_to_free(const struct gate_process *p)
+{
+    if (!can_free_more(p))
+        return 0;
+    uint64_t all = MIN(p->page->offloadable, movable_bytes(p));
+    uint32_t missing = find_missing_share(p->tenant);
+    uint32_t possible = tenant_kept_share(p->tenant) - find_residue(p->tenant, true);
+    if (missing >= possible || p->devices & (p->devices - 1))
+        return all;
+    return all * missing / possible + 1;
+}
+
+static uint64_t sum_bytes(const struct gpu_tenant *t,
+                          uint64_t (*count)(const struct gate_process *))
 {
     uint64_t bytes = 0;
     foreach_process(p, t)
     {
-        bytes += movable_bytes(p);
+        bytes += count(p);
     }
-    bytes = bytes >> 24 << 24; /* so that not every allocation makes the scheduler plan again */
+    return bytes;
+}
+
+static int64_t estimate_us(const struct gpu_tenant *t, uint64_t bytes)
+{
     return handover_cost_us(&t->host->offload_cost, bytes) +
            handover_cost_us(&t->host->reload_cost, bytes);
 }
 
-/* Until the driver has passed its self-test, it may yet turn out to be of no use. */
+/* Rounded, so that not every allocation makes the scheduler plan again. */
+int64_t tenant_offload_cost_us(const struct gpu_tenant *t)
+{
+    return estimate_us(t, sum_bytes(t, movable_bytes) >> 24 << 24);
+}
+
+/* Once it has begun, it offloads the rest before any checkpoint. A savepoint can then still read
+ * all of the memory. */
+bool tenant_prefers_offloading(const struct gpu_tenant *t)
+{
+    if (!tenant_can_offload(t))
+        return false;
+    if (!gpu_tenant_can_checkpoint(t) || find_process(t, is_away))
+        return true;
+    if (loan_status(t->loan)->keep_share < find_residue(t, true))
+        return false;
+    struct checkpoint_estimate driver =
+        checkpointer_estimate(t->host->checkpointer, t->loan->tenant.bytes);
+    return estimate_us(t, sum_bytes(t, find_bytes_to_free)) <= driver.out_us + driver.in_us;
+}
+
 void tenant_publish_backing(struct gpu_tenant *t)
 {
-    bool is_trusted = checkpointer_has_passed(t->host->checkpointer) && !t->retry_us;
-    enum gate_backing backing = is_trusted ? GATE_BACK_RANKS : GATE_BACK_ALWAYS;
     foreach_process(p, t)
     {
-        p->page->backing = is_enabled(t) ? backing : GATE_BACK_NONE;
+        p->page->backing = is_enabled(t) ? GATE_BACK_ALWAYS : GATE_BACK_NONE;
     }
 }
 
@@ -232,7 +289,8 @@ static bool park_ranks(struct gpu_tenant *t)
 }
 
 /* Returns whether a process that is no rank is worth waiting for. One whose lease has ended is
- * doing other work, which parking would stop. */
+ * doing other work, which parking would stop. For a small request, a slow loop is stopped in
+ * mid-step, unless it asks for the longest wait because it is taking a savepoint. */
 static bool awaits_boundary(struct gpu_tenant *t, int64_t now)
 {
     if (!loan_status(t->loan)->preempting)
@@ -242,8 +300,10 @@ static bool awaits_boundary(struct gpu_tenant *t, int64_t now)
     foreach_process(p, t)
     {
         int64_t wait_us = MIN(p->page->boundary_wait_ms * 1000LL, BOUNDARY_WAIT_MAX_US);
+        if (wait_us < BOUNDARY_WAIT_MAX_US && find_missing_share(t) <= BRIEF_SHARE_MAX)
+            wait_us = MIN(wait_us, BRIEF_WAIT_US);
         boundary = MAX(boundary, p->page->boundaries + 1);
-        if (has_memory_to_offload(p) && !is_rank(p) && !is_parked(p) && !p->waiting)
+        if (is_still_here(p) && !is_rank(p) && !is_parked(p) && !p->waiting)
             is_coming |= now - t->offload.started_us < wait_us;
     }
     if (is_coming && !t->offload.park_at)
@@ -281,12 +341,8 @@ static void send_request(struct gate_process *p, enum gate_offload step)
 
 static void ask_processes(struct gpu_tenant *t, int64_t now)
 {
-    uint64_t bytes = 0;
-    foreach_process(p, t)
-    {
-        bytes += has_memory_to_offload(p) ? movable_bytes(p) : 0;
-    }
-    if (bytes > host_memory_available("", find_process(t, has_memory_to_offload)->pid)) {
+    uint64_t bytes = sum_bytes(t, find_bytes_to_free);
+    if (bytes > host_memory_available("", find_process(t, can_free_more)->pid)) {
         fail_attempt(t, "the host has too little free memory");
         return;
     }
@@ -294,11 +350,15 @@ static void ask_processes(struct gpu_tenant *t, int64_t now)
     t->offload.has_asked = true;
     t->offload.deadline_us =
         now + COPY_TIMEOUT_US + (int64_t)(bytes >> 20) * COPY_TIMEOUT_US_PER_GIB / 1024;
+    foreach_process(p, t) /* before any process frees memory, which would change the parts */
+    {
+        p->page->offload_target = tenant_offloaded_bytes(p) + find_bytes_to_free(p);
+    }
     foreach_process(p, t)
     {
-        if (!has_memory_to_offload(p))
+        if (!can_free_more(p))
             continue;
-        p->checkpoint_bytes = movable_bytes(p);
+        p->checkpoint_bytes = tenant_offloaded_bytes(p);
         send_request(p, GATE_OFFLOAD_OUT);
     }
     gpu_tenant_revoke(t);
@@ -327,7 +387,8 @@ bool tenant_offload(struct gpu_tenant *t, int64_t now)
 {
     if (find_process(t, is_copying))
         return true;
-    if (!find_process(t, has_memory_to_offload) || !tenant_can_offload(t)) {
+    if (!find_process(t, can_free_more) || tenant_has_offloaded_enough(t) ||
+        !tenant_prefers_offloading(t)) {
         end_attempt(t);
         return false;
     }
@@ -355,15 +416,17 @@ static void finish_leaving(struct gpu_tenant *t, struct gate_process *p, enum ga
     if (step == GATE_OFFLOAD_AWAY) {
         p->offload = OFFLOAD_AWAY;
         p->page->drained = 1;
-        p->checkpoint_bytes = tenant_offloaded_bytes(p);
-        t->offload.finished_us = sys.mono_us();
-        handover_cost_add(&t->host->offload_cost, p->checkpoint_bytes,
-                          t->offload.finished_us - p->offload_since_us);
     } else {
         open_process(p);
     }
-    if (step == GATE_OFFLOAD_AWAY && !result && !p->page->offloadable)
+    uint64_t before = p->checkpoint_bytes;
+    p->checkpoint_bytes = tenant_offloaded_bytes(p);
+    if (!result && p->checkpoint_bytes > before) {
+        t->offload.finished_us = sys.mono_us();
+        handover_cost_add(&t->host->offload_cost, p->checkpoint_bytes - before,
+                          t->offload.finished_us - p->offload_since_us);
         return;
+    }
     if (result == GATE_OFFLOAD_BUSY)
         fail_attempt(t, "a CUDA call or the capture of a graph has not ended");
     else if (result == GATE_OFFLOAD_NO_HOST_MEMORY)
@@ -396,9 +459,10 @@ static void finish_returning(struct gpu_tenant *t, struct gate_process *p, enum 
 /* Returns whether the request was withdrawn. A process that has begun to free memory finishes. */
 static bool withdraw_request(struct gate_process *p, unsigned request)
 {
+    enum gate_offload previous = p->checkpoint_bytes ? GATE_OFFLOAD_AWAY : GATE_OFFLOAD_NONE;
     return gate_offload_step(request) == GATE_OFFLOAD_OUT &&
            atomic_compare_exchange_strong(&p->page->offload_step, &request,
-                                          gate_offload_with_step(request, GATE_OFFLOAD_NONE));
+                                          gate_offload_with_step(request, previous));
 }
 
 static void read_answer(struct gpu_tenant *t, struct gate_process *p, int64_t now)
@@ -411,7 +475,10 @@ static void read_answer(struct gpu_tenant *t, struct gate_process *p, int64_t no
     } else if (is_answered) {
         finish_returning(t, p, step);
     } else if (now > t->offload.deadline_us && withdraw_request(p, word)) {
-        open_process(p);
+        if (p->checkpoint_bytes)
+            p->offload = OFFLOAD_AWAY;
+        else
+            open_process(p);
         if (t->offload.deadline_us) /* unless another process has ended the attempt */
             fail_attempt(t, "a process has not copied its memory in time");
     }
@@ -436,7 +503,7 @@ void tenant_review_offloading(struct gpu_tenant *t, int64_t now)
         set_parking(t, 0);
     foreach_process(p, t)
     {
-        p->awaits_reload = is_away(p) && is_parked(p);
+        p->awaits_reload = p->offload == OFFLOAD_AWAY && is_parked(p);
     }
 }
 
@@ -445,7 +512,9 @@ void tenant_review_offloading(struct gpu_tenant *t, int64_t now)
 bool tenant_reload(struct gpu_tenant *t, struct gate_process *p)
 {
     assert(loan_granted(t->loan));
-    if (p->offload == OFFLOAD_AWAY && sys.mono_us() >= t->restore_us)
+    if (p->offload == OFFLOAD_AWAY && sys.mono_us() >= t->restore_us) {
+        p->checkpoint_bytes = tenant_offloaded_bytes(p);
         send_request(p, GATE_OFFLOAD_IN);
+    }
     return p->offload == OFFLOAD_NONE;
 }

@@ -81,9 +81,12 @@ void tenant_kill(struct gpu_tenant *t, struct gate_process *p, const char *why);
 bool tenant_can_offload(const struct gpu_tenant *t);  /* also once it is offloaded */
 bool tenant_is_offloaded(const struct gpu_tenant *t); /* it is stopped, and partly on the host */
 uint64_t tenant_offloaded_bytes(const struct gate_process *p);
-uint32_t tenant_kept_share(const struct gpu_tenant *t);      /* of each GPU, really and now */
-uint32_t tenant_unmovable_share(const struct gpu_tenant *t); /* see struct sched_tenant */
-int64_t tenant_offload_cost_us(const struct gpu_tenant *t);  /* of all, out and back in */
+uint32_t tenant_kept_share(const struct gpu_tenant *t);       /* of each GPU, really and now */
+uint32_t tenant_unmovable_share(const struct gpu_tenant *t);  /* see struct sched_tenant */
+int64_t tenant_offload_cost_us(const struct gpu_tenant *t);   /* of all, out and back in */
+bool tenant_has_offloaded_enough(const struct gpu_tenant *t); /* for the loan's `keep_share` */
+bool tenant_prefers_offloading(
+    const struct gpu_tenant *t); /* it can, and the driver is no better */
 void tenant_publish_backing(struct gpu_tenant *t);
 void tenant_review_offloading(struct gpu_tenant *t, int64_t now); /* reads the processes' answers */
 /* Takes the next step of offloading it. Returns whether that is still in progress. */
