@@ -1,4 +1,4 @@
-"""The trainings of the check `offload`. They run only in a Child, which alone imports torch."""
+"""The programs of the checks `offload` and `copies`. They run only in a Child, which alone imports torch."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -68,6 +68,13 @@ def _build(kind: str) -> Training:
         optimizer.step()
 
     return Training(step, lambda: [*model.parameters(), *optimizer.state[model.weight].values()])
+
+
+def copy_between_gpus() -> bool:
+    """Returns whether a tensor of more than one piece (gate/regions.h) survives a copy in each direction."""
+    import torch
+    values = torch.arange(9 << 20)
+    return bool(values.to("cuda:0").to("cuda:1").to("cuda:0").cpu().equal(values))
 
 
 def start(kind: str) -> None:

@@ -1,4 +1,4 @@
-"""The check `offload`: the gate frees the memory of four kinds of training, and brings it back."""
+"""The checks of the gate's mapped memory: `offload` frees it and brings it back, and `copies` uses two GPUs."""
 
 import ctypes
 import platform
@@ -6,7 +6,7 @@ import sys
 import time
 
 from . import offloaded_trainings, pytorch
-from .child import CallError, CallTimeout
+from .child import CallError, CallTimeout, Child
 from .driver import MIB
 from .scheduler import Scheduler
 from .session import Result, Session, Skipped, require
@@ -46,13 +46,28 @@ def _take_step(fields: Fields, step: int, timeout_s: int) -> float:
     return time.monotonic() - started
 
 
-def check_offload(session: Session) -> Result:
-    scheduler, target = session.start_gated_target()
+def _start_backed_target(session: Session, gpus: int) -> tuple[Scheduler, Child, Fields]:
+    """Starts PyTorch in a process whose memory the gate maps."""
+    scheduler, target = session.start_gated_target(gpus)
     if not scheduler.call(target, pytorch.import_torch, grant=False):
         raise Skipped(f"{sys.executable} has no CUDA build of PyTorch; select an interpreter with --python")
     scheduler.call(target, pytorch.use_gpu, "cuda.synchronize", grant=True)
     fields = _find_fields(scheduler)
     fields.backing = BACK_ALWAYS
+    return scheduler, target, fields
+
+
+def check_copies(session: Session) -> Result:
+    if len(session.gpus) < 2:
+        raise Skipped("needs two GPUs")
+    scheduler, target, _ = _start_backed_target(session, 2)
+    require(scheduler.call(target, offloaded_trainings.copy_between_gpus, grant=True),
+            f"a tensor changed on its way between two GPUs; {REMEDY}")
+    return Result("ok", "a tensor keeps its values on its way to a second GPU and back")
+
+
+def check_offload(session: Session) -> Result:
+    scheduler, target, fields = _start_backed_target(session, 1)
     kinds, untried = [], []
     for kind in offloaded_trainings.KINDS:
         try:

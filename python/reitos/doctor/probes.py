@@ -207,5 +207,5 @@ CHECKS = {"driver": check_driver, "init": check_init, "checkpoint": check_checkp
           "selftest": assumptions.check_contextless, "sharing": assumptions.check_sharing,
           "memory": assumptions.check_memory, "moves": assumptions.check_moves,
           "kill": assumptions.check_killed_caller, "trap": assumptions.check_fatal_error,
-          "energy": check_energy, "offload": offloading.check_offload, "helper": handovers.check_helper,
-          "notebooks": handovers.check_notebooks}
+          "energy": check_energy, "offload": offloading.check_offload, "copies": offloading.check_copies,
+          "helper": handovers.check_helper, "notebooks": handovers.check_notebooks}

@@ -59,11 +59,12 @@ class Session:
     def start_target(self) -> Child:
         return self.start(CUDA_VISIBLE_DEVICES=self.gpu)
 
-    def start_gated_target(self) -> tuple[Scheduler, Child]:
+    def start_gated_target(self, count: int = 1) -> tuple[Scheduler, Child]:
         if not self.gate_library:
             raise Skipped("the gate library is not installed")
-        scheduler = self.cleanup.enter_context(closing(Scheduler(self.gate_library, self.gpu)))
-        return scheduler, self.start(CUDA_VISIBLE_DEVICES="0", **scheduler.env)
+        gpus = ",".join(gpu["id"] for gpu in self.gpus[:count])
+        scheduler = self.cleanup.enter_context(closing(Scheduler(self.gate_library, gpus)))
+        return scheduler, self.start(CUDA_VISIBLE_DEVICES=",".join(map(str, range(count))), **scheduler.env)
 
     def start_helper(self) -> Child:
         if not self.can_checkpoint:

@@ -83,8 +83,8 @@ def test_two_gpus_without_pytorch(cli):
     subprocess.run(["python3", "-m", "venv", "--without-pip", cli.work / "empty"], check=True)
     checks = doctor(cli, "--gpu", "--python", cli.work / "empty/bin/python", rc=1)
     assert {name: check["status"] for name, check in checks.items() if check["status"] != "ok"} == {
-        "python": "failed", "driver": "warning", **dict.fromkeys([*SAVING, "pytorch", "offload", "notebooks"],
-                                                                 "skipped")}
+        "python": "failed", "driver": "warning",
+        **dict.fromkeys([*SAVING, "pytorch", "offload", "copies", "notebooks"], "skipped")}
     assert "no ipykernel" in checks["python"]["message"] and checks["driver"]["details"]["test_double"]
     init = checks["init"]["details"]
     assert (init["init_mib"], init["context_mib"]) == (0, 5) and init["files"][0].startswith("@cuda-uvmfd-")
@@ -112,6 +112,13 @@ def test_offloading_is_tried_with_four_trainings(cli):
     assert check["status"] == "ok" and "Adam, DDP, a compiled model, a CUDA graph" in check["message"]
     assert check["details"]["offloaded_bytes"] == check["details"]["reserved_bytes"] > 0
     assert cuda.bytes_to_host() > check["details"]["offloaded_bytes"]
+
+
+def test_mapped_memory_is_copied_between_gpus_without_peer_access(cli):
+    cuda = attach_gpus(cli, gpus=2, trace=True)
+    check = doctor(cli, "--check", "copies", "--python", ML_PYTHON, "--timeout", scaled(120))["copies"]
+    assert check["status"] == "ok", check
+    assert "cuMemCreate" in cuda.calls() and cuda.calls().count("cuMemcpyPeerAsync") == 2
 
 
 @pytest.mark.extended

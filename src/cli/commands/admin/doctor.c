@@ -22,7 +22,7 @@
 static const char gpu_checks[] =
     "device|training|digest|speed|expandable|async|compile|graph|quantized|assert|ranks|recurrent|"
     "locking|driver|init|checkpoint|queries|gate|pytorch|remap|selftest|sharing|memory|moves|kill|"
-    "trap|energy|offload|helper|notebooks";
+    "trap|energy|offload|copies|helper|notebooks";
 
 struct doctor {
     const struct cli *cli;
