@@ -65,6 +65,7 @@ components:
             attempts_omitted: {type: integer, description: "the number of earlier ones"}
             useful_share: {type: number, nullable: true, description: "of the time since the first attempt started, from 0 to 1"}
             kept: {type: array, items: {type: string}, description: "the paths of its kept files, or of their folders if they are many"}
+            notes: {type: array, items: {type: string}, description: "what its latest attempt has left out of its output"}
             lineage: {type: string, description: "the history that has these versions"}
             script: {type: string, nullable: true, description: "that took them"}
             version: {type: integer, nullable: true, description: "the savepoint at which it would continue"}

@@ -1,7 +1,7 @@
 """%reitos: the versions of a notebook, from within it.
 
     %reitos status                 show the current version and anything that is not saved
-    %reitos details                show the last notice in full
+    %reitos details                show what the last notices have left out
     %reitos log [-n N]             list versions, newest first
     %reitos show [VERSION]         show a version's cell and variables
     %reitos diff [FROM [TO]]       list the variables that differ; TO defaults to head
@@ -74,6 +74,7 @@ from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import other_histories
 from reitos.tables import table
 from reitos.wording import stored_reasons
+from reitos.wording.details import recent
 from reitos.wording.messages import message, message_in
 
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
@@ -239,7 +240,8 @@ class Commands:
 
     def do_details(self):
         last = self.keeper.notices.last
-        print(last.in_full() if last else "No notice has had further details.")
+        lines = [last.in_full(), *recent] if last else recent
+        print("\n".join(lines) or "No notice has had further details.")
 
     # ---- versions ----
 

@@ -35,10 +35,16 @@ TERMS = {  # what each of HOSTS calls it
     r"\$choose\(([\w-]+)\)": (IN_CELL, IN_SHELL, IN_SHELL, IN_CELL),
     r"\$apply\b": (APPLY_IN_CELL, APPLY_IN_SHELL, APPLY_IN_SHELL, APPLY_IN_CELL),
 }
+# A text offers --apply, --as-saved or a command. No option stands for the words that these name or offer.
+MAY_NAME_WORDS = {"accept-changed-inputs", "already-went-back", "edit-refused", "new-start-needs-space",
+                  "rebuilding-chosen", "reserve-without-log", "returning-files-failed", "savepoint-in-reserve",
+                  "savepoint-kept", "savepoint-outlived", "savepoint-superseded", "set-up-needed",
+                  "unknown-continue-option", "cell-starts-without-savepoint"}
 INTRODUCTION = """# Messages
 
 Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code.
 The wording may change between releases, but a code keeps its meaning.
+A *detail* asks nothing of you, and is not printed: `reitos runs show` and `%reitos details` list it.
 
 Programs find the code in the output's `metadata.reitos.code`, and the values that are in capitals here in
 `metadata.reitos.fields`. A value that is itself a message, as WHY often is, has its own `code`, `fields` and
@@ -73,6 +79,7 @@ class Entry:
     hosts: dict[str, str] = field(default_factory=dict)  # texts that replace `text`
     text: str = ""
     example: str = ""
+    is_detail: bool = False  # it is stored, and not printed
 
     @property
     def macro(self) -> str:
@@ -125,8 +132,9 @@ def select(entries: list[Entry], program: str) -> list[Entry]:
 
 def generate_python(entries: list[Entry]) -> Iterator[str]:
     yield f'"""{BANNER}"""\n# ruff: noqa: E501\n\nINTERNAL_VARIABLES = {internal_variables()}\n'
-    yield f"KEY_FORMATS = {json.dumps(key_formats())}\n\nTEXTS = {{"
     shown = [entry for entry in select(entries, "kernel") if entry.text]
+    yield f"DETAILS = {json.dumps([entry.code for entry in shown if entry.is_detail])}\n"
+    yield f"KEY_FORMATS = {json.dumps(key_formats())}\n\nTEXTS = {{"
     yield from (f'    "{entry.code}": {json.dumps(entry.text_for("cell"))},' for entry in shown)
     yield "}\n\nHOST_TEXTS: dict[str, dict[str, str]] = {"
     for host in HOSTS:
@@ -165,7 +173,7 @@ def describe_texts(entry: Entry) -> str:
     texts = dict.fromkeys(entry.with_fields(r"{\1}", host) for host in HOSTS)
     listed = "\n*or:* ".join(filter(None, texts))
     listed = re.sub(r"\{(\w+)\}", lambda match: match[1].upper(), listed)
-    return f"`{entry.code}`\n{listed or entry.example}"
+    return f"`{entry.code}`{' (detail)' * entry.is_detail}\n{listed or entry.example}"
 
 
 def table_row(*cells: str) -> str:
@@ -207,6 +215,8 @@ def check_wordings(entry: Entry) -> Iterator[str]:
             yield f"{entry.code}: only the text for {host} has the field {min(unknown)}"
         if term := re.search(r"\$[a-z]+", text):
             yield f"{entry.code}: there is no term {term[0]}"
+        if "REITOS_CONTINUE" in text and entry.code not in MAY_NAME_WORDS and entry.shown_by != ["retired"]:
+            yield f"{entry.code}: offer --apply, --as-saved or a command, and name REITOS_CONTINUE in the remedy"
 
 
 def check_entries(entries: list[Entry]) -> Iterator[str]:

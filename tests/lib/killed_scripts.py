@@ -68,6 +68,6 @@ def kill(cli, source, head=HEAD):
 
 
 def assert_rebuilt(cli, done):
-    assert "Running the set-up again" in done.err
+    assert "The set-up ran again" in done.err
     assert "Starting from the beginning" not in done.err, done.err
     assert "cannot " not in (cli.data / "run/scripts.log").read_text()

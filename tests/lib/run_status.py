@@ -19,6 +19,11 @@ def read_all(data):
     return found
 
 
+def notes_of(data):
+    """Returns the details that the last attempts have left out of their output, one in each line."""
+    return "\n".join(note for record in read_all(data) for note in record.get("notes", ()))
+
+
 def await_status(data, condition=bool, **fields):
     """Returns the first record that has these fields and meets the condition."""
     def find():

@@ -99,6 +99,8 @@ def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
         return
     if _active is not None:
         _active.witness.training.note_optimizer_step()
+        if _active.witness.is_repeating:
+            _active.execution.optimizer_steps[id(optimizer)] += 1
         _active.after_optimizer_step()
     ranks.pass_boundary()
 
@@ -668,6 +670,7 @@ class Autosaver:
                     return
                 raise
             self._follow_restored(cell)
+            observe_optimizer_steps()  # the result counts them
             if work and SUSPENDED not in self._request_part("metadata"):  # a move to a GPU job spares nothing
                 from reitos.autosave.continuing import spared_work
                 spared_work.record(cell, work, is_script=self._host.is_script)

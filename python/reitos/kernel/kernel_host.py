@@ -15,6 +15,7 @@ from reitos.kernel.hosted_commands import HostedCommands
 from reitos.patches.patching import Patch
 from reitos.state.common.host import CompilationHooks, Host, Request, RunCommand, die_of_sigterm
 from reitos.state.common.notices import Notice
+from reitos.wording.details import set_aside
 
 REPLY_PASSES = 4  # in ipykernel 7, a reply passes three times through the loop of the shell channel's thread
 
@@ -155,11 +156,14 @@ class KernelHost(Host):
 
     def show(self, notice: Notice) -> None:
         kernel = self.app.kernel
-        kernel.send_response(kernel.iopub_socket, "display_data", notice.content())
+        if set_aside(notice.text)[0]:
+            kernel.send_response(kernel.iopub_socket, "display_data", notice.content())
 
     def show_in(self, request: Request, notice: Notice, metadata: dict[str, Any] | None = None) -> None:
         kernel = self.app.kernel
-        kernel.session.send(kernel.iopub_socket, "display_data", notice.content(), request, metadata=metadata)
+        if set_aside(notice.text)[0]:
+            kernel.session.send(kernel.iopub_socket, "display_data", notice.content(), request,
+                                metadata=metadata)
 
     def update_in(self, request: Request, notice: Notice) -> None:
         kernel = self.app.kernel

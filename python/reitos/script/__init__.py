@@ -21,6 +21,7 @@ def _is_any_line(line: str) -> bool:
 
 
 is_news: Callable[[str], bool] = _is_any_line  # a rank replaces it, so that its job prints each notice once
+end_line: Callable[[], str] = str  # returns what ends the program's unfinished line (running/status.py)
 notices_file = ""  # replaces stderr if a cell waits for this process (in_cell.py)
 
 
@@ -36,4 +37,5 @@ def report(text: str) -> None:
                 file.write("".join(json.dumps(to_record(note)) + "\n" for note in notes).encode())
             return
         lines = "".join(f"reitos: {line}\n" for note in notes for line in note.splitlines())
-        os.write(2, lines.encode("utf-8", "backslashreplace"))
+        if lines:
+            os.write(2, (end_line() + lines).encode("utf-8", "backslashreplace"))

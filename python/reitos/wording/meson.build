@@ -1,6 +1,7 @@
 wording_files = files(
   '__init__.py',
   'catalogue.py',
+  'details.py',
   'losses.py',
   'messages.py',
   'sizes.py',

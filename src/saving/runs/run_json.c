@@ -348,22 +348,23 @@ static void add_command(json_t *details, const struct run_history *h)
     json_object_set_new(details, "invocation", json_deep_copy(invocation));
 }
 
-/* Returns the kept files of all steps and ranks that are still there, or their folders. */
-static json_t *list_kept(const struct run *run)
+/* Returns the distinct texts in a list of the statuses of all steps and ranks. With `are_paths`, it
+ * leaves out the files that are gone. */
+static json_t *merge_lists(const struct run *run, const char *field, bool are_paths)
 {
     autojson json_t *seen = json_object();
-    json_t *kept = json_array();
+    json_t *merged = json_array();
     for (size_t i = 0; i < run->count; i++) {
-        const json_t *names = json_object_get(run->members[i]->state.status, "kept");
+        const json_t *names = json_object_get(run->members[i]->state.status, field);
         for (size_t j = 0; j < json_array_size(names); j++) {
             const char *name = json_string_value(json_array_get(names, j));
-            if (!name || json_object_get(seen, name) || access(name, F_OK) < 0)
+            if (!name || json_object_get(seen, name) || (are_paths && access(name, F_OK) < 0))
                 continue;
             json_object_set_new(seen, name, json_true());
-            json_array_append_new(kept, json_string(name));
+            json_array_append_new(merged, json_string(name));
         }
     }
-    return kept;
+    return merged;
 }
 
 json_t *run_json_details(const struct run *run, struct run_reader *reader)
@@ -379,7 +380,8 @@ json_t *run_json_details(const struct run *run, struct run_reader *reader)
     json_t *details = json_pack("{s:s,s:o}", "lineage", h->id, "savepoints", savepoints);
     set_version(details, "version", (int64_t)h->saves.savepoint.version);
     set_text(details, "script", script);
-    json_object_set_new(details, "kept", list_kept(run));
+    json_object_set_new(details, "kept", merge_lists(run, "kept", true));
+    json_object_set_new(details, "notes", merge_lists(run, "notes", false));
     add_command(details, run->lead);
     run_health_add_attempts(details, run);
     return details;

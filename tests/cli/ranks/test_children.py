@@ -152,7 +152,7 @@ def test_forked_ranks_continue_and_their_parent_repeats_nothing(job):
     done = job.launch()
     job.assert_plain(done)
     assert [job.count_steps(step) for step in (0, 5, 6)] == [1, 1, 2]
-    assert [line.split()[1] for line in done.notices] == ["Continuing", "Continuing", "Files"]
+    assert [line.split()[1] for line in done.notices] == ["Continuing", "Continuing"]
     assert job.json("usage")["savings"]["continued"] == 2  # the parent, and one of the three ranks
 
 

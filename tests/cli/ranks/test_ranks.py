@@ -176,8 +176,7 @@ KILL_IN_SAVEPOINT = [["rank", 1, "encoded", 3]]  # the others store a generation
 
 
 def assert_continued_once(done):
-    starts = sorted(notice.split()[1:3] for notice in done.notices)
-    assert [words[0] for words in starts] == ["Continuing", "Files"] and starts[1][1] == "returned"
+    assert [notice.split()[1] for notice in done.notices] == ["Continuing"]
     assert len(verifications_in(done.err.splitlines())) <= 1  # the ranks agree on one line
 
 

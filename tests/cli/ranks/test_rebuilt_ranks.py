@@ -5,6 +5,7 @@ import shutil
 import subprocess
 
 import pytest
+import run_status
 from child_jobs import ChildJob
 from cli import PYTHON, REPO
 from verification_lines import verifications_in
@@ -211,8 +212,7 @@ def kill_and_repeat(job, *command, fault=""):
     """Returns the second attempt, which has ended as the command does without REITOS."""
     words = "--resume", "--", *command
     killed = job.launch(KILL, words)
-    assert killed.returncode != 0 and len(killed.notices) <= 2
-    assert all("would run its set-up again" in notice for notice in killed.notices)
+    assert killed.returncode != 0 and not killed.notices
     if fault:
         (job.work / ".cache" / fault).touch()
     done = job.launch(words=words)
@@ -226,7 +226,7 @@ def through_python(*command):
 
 
 def assert_rebuilt(job, done):
-    assert done.err.count("Running the set-up again") >= 1
+    assert done.err.count("The set-up ran again") >= 1
     assert [job.count_steps(step) for step in (5, 6)] == [1, 2]
     assert [line.split()[1] for line in verifications_in(done.err.splitlines())] == ["Verified:"]
 
@@ -249,7 +249,7 @@ def tasks(job):
 def test_all_ranks_are_rebuilt_if_one_has_a_gap(job, tasks):
     done = kill_and_repeat(job, *tasks)
     assert_rebuilt(job, done)
-    assert done.out.count("set-up of rank") == 2 and done.err.count("Running the set-up again") == 1
+    assert done.out.count("set-up of rank") == 2 and done.err.count("The set-up ran again") == 1
 
 
 def test_all_ranks_start_plainly_if_one_set_up_raises(job, tasks):
@@ -264,7 +264,8 @@ def test_a_restored_job_that_differs_is_rebuilt_at_its_next_attempt(job, tasks):
     job.launch(KILL, words)
     assert "set-up again" not in job.launch(KILL, words).err
     done = job.launch(words=words)
-    assert done.returncode == 0 and "because the restored run did not repeat its steps" in done.err
+    assert done.returncode == 0
+    assert "because the restored run did not repeat its steps" in run_status.notes_of(job.data)
 
 
 @pytest.mark.extended

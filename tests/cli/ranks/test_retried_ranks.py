@@ -135,6 +135,6 @@ def test_a_rebuilt_trainer_is_verified_and_saved_again(job):
     (job.home / "site-packages/trainer_cues.py").write_text(TRAINER_CUES)
     (job.work / "train.py").write_text(KILLED_TRAINER)
     code, _, err = run(job, "--retry", "1", "--", job.python, REITOS_CONTINUE="rebuild")
-    assert code == 0 and "Running the set-up again" in err and "Verified" in err, err
+    assert code == 0 and "The set-up ran again" in err and "Verified" in err, err
     savepoints = json.loads(job("runs", "show", "train.py", "--json").out)["savepoints"]
     assert len({each["attempt"] for each in savepoints if each["resumable"]}) == 2

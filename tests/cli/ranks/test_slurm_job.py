@@ -158,8 +158,8 @@ def find_notices(lines):
 def stop_notices(requeued=None, is_paused=False):
     """Returns the notices from a stop until the next allocation has continued."""
     requeueing = [f"reitos: Requeueing job {requeued}, which is about to end."] if requeued else []
-    pause = ["reitos: Paused on request."] if is_paused else []
-    return [*pause, "reitos: The same command continues", *requeueing, "reitos: Continuing"]
+    pause = "Paused on request. " if is_paused else ""
+    return [f"reitos: {pause}The same command continues", *requeueing, "reitos: Continuing"]
 
 
 def test_the_task_with_the_id_of_its_array_is_requeued_alone(job, slurm):

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import run_status
 from cli import BUILD, PYTHON, Cli
 from cuda_double import ML_PYTHON
 from long_cells import CUES, install_cues
@@ -471,9 +472,9 @@ class Clock:
     write(cli, {"a.py": f"import simulator\n{CUES}\nclock = simulator.Clock()\nfor i in range(4):\n"
                         "    clock.time += 1; save_if(i == 1); kill_if(i == 2)"})
     cli(*RUN, "python", "a.py", rc=-signal.SIGKILL)
-    assert "set REITOS_CONTINUE=inexact" in cli(*RUN, "python", "a.py", rc=2).err
-    cli.env["REITOS_CONTINUE"] = "inexact"
-    assert "Continuing" in cli(*RUN, "python", "a.py").err
+    refusal = cli(*RUN, "python", "a.py", rc=2).err
+    assert "The results may differ" in refusal and "add --apply" in refusal
+    assert "Continuing" in cli("run", "--apply", *RUN[1:], "python", "a.py").err
 
 
 @pytest.mark.extended
@@ -502,4 +503,5 @@ except torch._dynamo.exc.Unsupported:
     cli(*RUN, ML_PYTHON, "a.py", rc=-signal.SIGKILL, timeout=scaled(300))
     done = cli(*RUN, ML_PYTHON, "a.py", timeout=scaled(300))
     assert done.out == "4 graphs, each for one size\n", done.err
-    assert "Continuing" in done.err and "Files returned to the savepoint: 1.json" in done.err
+    assert "Continuing" in done.err
+    assert "Files returned to the savepoint: 1.json" in run_status.notes_of(cli.data)

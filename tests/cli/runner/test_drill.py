@@ -102,7 +102,7 @@ def test_program_with_a_gap_passes_by_rebuilding(cli):
     script = cli.work / "train.py"
     script.write_text("import socket\nlink = socket.socket()\n" + script.read_text())
     done = drill(cli, *DRILL, "--json", rc=0)
-    assert json.loads(done.out)["result"] == "verified" and "Running the set-up again" in done.err
+    assert json.loads(done.out)["result"] == "verified" and "The set-up ran again" in done.err
 
 
 SCORES_FIRST = """

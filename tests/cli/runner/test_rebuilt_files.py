@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import pytest
+import run_status
 from cuda_double import ML_PYTHON
 from logging_programs import KILLED, LoggingRun, program, read_exactly
 from waiting import scaled
@@ -329,7 +330,8 @@ def test_contents_that_a_repair_displaces_are_kept_and_named(run):
     run.write(PROGRAMS["native writers"])
     run.attempt(rc=KILLED)
     kept = ".after-savepoint/out/best.pt.after-savepoint"
-    assert kept in run.attempt("rebuild").err
+    run.attempt("rebuild")
+    assert kept in run_status.notes_of(run.data)
     assert (run.work / kept).read_text() == "initial"
     assert (run.work / "out/best.pt").read_text() == "trained"
 

@@ -115,9 +115,8 @@ def continued_lines(cli, text, *arguments):
     cli(*command, rc=-signal.SIGKILL)
     done = cli(*command)
     notices = [line for line in other_lines(done.err.splitlines()) if line.startswith("reitos:")]
-    if both_ways.forced:
-        assert "Running the set-up again" in notices.pop(0)
-    assert notices[0].startswith("reitos: Continuing") and all("Files returned" in line for line in notices[1:])
+    [notice] = notices
+    assert notice.startswith("reitos: Continuing") and ("set-up ran again" in notice) == bool(both_ways.forced)
     return [line for line in done.out.splitlines() if not line.startswith("[")]  # Hydra's log
 
 

@@ -10,6 +10,7 @@ import tempfile
 import threading
 
 import pytest
+import run_status
 from cli import REPO, Cli
 from cuda_double import ML_PYTHON, CudaDouble
 from long_cells import CUES, install_cues
@@ -281,7 +282,8 @@ for epoch in range(4):
 def test_program_of_an_accepted_set_up_prepares_data_again_and_destroys_no_result(project):
     project.start(CLASSES + PREPARING)
     project.edit("SIZE = 3", "SIZE = 2")
-    assert "other contents are kept" in project.finish("apply").err
+    project.finish("apply")
+    assert "other contents are kept" in run_status.notes_of(project.cli.data)
     assert [(project.work / f"out/{epoch}").read_text() for epoch in range(4)] == ["3\n", "3\n", "2\n", "2\n"]
     assert (project.work / "data/best").read_text() == "trained\n"
 

@@ -411,7 +411,7 @@ def test_log_file_is_appended_to(nb):
     ("for i in (n for n in range(9) for _ in range(1)):\n    x = i",
      "the iterator of `(n for n in range(9) for _ in range(1))` could not be saved (generator)"),
     ("g = (n for n in range(9) for _ in range(1))\nfor i in range(9):\n    x = next(g)",
-     "g could not be saved (generator), and line 3 needs it"),
+     "g could not be saved (generator)"),
     ("import itertools\nfor i, _ in itertools.pairwise(range(9)):\n    x = i",
      "the iterator of `itertools.pairwise(range(9))` could not be saved (itertools.pairwise"),
 ], ids=["iterator", "variable", "itertools"])

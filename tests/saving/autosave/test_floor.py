@@ -330,7 +330,7 @@ def test_attribute_that_unpickling_resets_does_not_stop_a_training(cli, name, is
         """, WHOLE)
     done = cli(*RUN)
     assert done.out.startswith("step 7\n") and results(done.out) == ["result False"], done.err
-    assert ("Running the set-up again" in done.err) == is_rebuilt, done.err
+    assert ("The set-up ran again" in done.err) == is_rebuilt, done.err
 
 
 def test_training_whose_library_object_would_be_copied_is_rebuilt(cli):  # noqa: F811
@@ -398,7 +398,7 @@ def test_later_savepoints_expect_the_floor(cli):  # noqa: F811
     [status] = run_status.read_all(cli.data)
     assert status["protection"] == {"state": "unchecked", "code": "only-floor", "way": "rebuild"}
     last = cli(*RUN)
-    assert last.err.count("Running the set-up again") == 1 and last.out.startswith("step 14\n")
+    assert last.err.count("The set-up ran again") == 1 and last.out.startswith("step 14\n")
     assert results(last.out) == run_plainly(cli)
 
 
@@ -420,7 +420,7 @@ def kill_with_loadable_handle(cli, source):  # noqa: F811
 def test_ways_that_raise_in_repeated_steps_are_left_at_once(cli):  # noqa: F811
     kill_with_loadable_handle(cli, RAISES_LATER.format("loss", 0))
     second = cli(*RUN)
-    assert "cannot continue exactly: a rebuilt attempt has raised AssertionError" in second.err
+    assert "cannot continue exactly: a rebuilt attempt has raised AssertionError" in run_status.notes_of(cli.data)
     assert "step 1\n" not in second.out and results(second.out) == run_plainly(cli)
 
 

@@ -59,7 +59,7 @@ LOOP = """for i in range(6):
     done.append((i, box[0].size))
     with open("log", "a") as log: log.write(str(i))
     save_if(i == 2); kill_if(i == 4)"""
-REASON = "box cannot be restored exactly (simulator's World does not pickle its engine), and line 2 needs it"
+REASON = "box cannot be restored exactly (simulator's World does not pickle its engine)"
 
 
 @pytest.fixture(scope="module")
@@ -183,7 +183,6 @@ def test_refusal_names_the_loop_and_the_library(nb):
     nb.run_until_killed("pass\nfor i, _ in enumerate(simulator.rows()):\n    save_if(i == 2); kill_if(i == 4)")
     refusal = nb.run("%reitos continue --inexact", "error").text
     assert "the iterator of `enumerate(simulator.rows())` could not be saved (simulator's rows(): " in refusal
-    assert "line 2 needs it" in refusal
 
 
 FIT = "def step(i):\n    save_if(i == 2); kill_if(i == 4)\nnet.fit(step)"
@@ -201,4 +200,4 @@ def test_indispensable_reducer_with_its_own_pickler_is_inexact(nb, method, name)
     nb.run("net = simulator.ConnectedNet()")
     nb.run_until_killed(FIT.replace("fit", method))
     assert (f"because {name} cannot be restored exactly (simulator's ConnectedNet pickles a separate copy of "
-            "its history), and line 3 needs it") in nb.run("%reitos continue", "error").text
+            "its history)") in nb.run("%reitos continue", "error").text

@@ -598,7 +598,7 @@ def test_a_local_variable_that_cannot_be_saved_does_not_lose_the_others(nb, endi
            f"        link.fileno(), peer[0].fileno(); {ending}")
     nb.stop("train()", ending)
     version = nb.autosaves()[0]["version"]
-    obstacle = "link in train() could not be saved (socket), and line 6 in train() needs it"
+    obstacle = "link in train() could not be saved (socket)"
     refusal = nb.run("%reitos continue --inexact", "error").text
     assert obstacle in refusal and f"`%reitos open {version}`" in refusal
     assert "train.link (socket), part of train.peer (socket)" in nb.text(f"%reitos restore {version} model")

@@ -218,6 +218,9 @@ for i in range(6):
      "at epoch 3, batch 1,250"),
     ("for n in range(5):\n  for steps_done_in_this_epoch in range(1500):\n"
      "    now = n, steps_done_in_this_epoch", "at n = 3, step 1,250"),
+    ("for input_len in [24]:\n for epoch in range(5):\n  for i in range(1500):\n    now = epoch, i",
+     "at epoch 3, step 1,250"),
+    ("for step in range(5):\n  for new_pos in range(1500):\n    now = step, new_pos", "at step 3"),
     ("epochs = 5\nfor i in range(epochs):\n    now = i, 1250", "at the end of epoch 3"),
     ("for iter in range(5):\n    now = iter, 1250", "at the end of iteration 3"),
     ("for epoch in range(5):\n  for bx, _ in enumerate(tracker.Loader()):\n    now = epoch, bx",

@@ -193,19 +193,19 @@ PROGRAMS = {
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program_with_a_gap_continues_exactly(cli, name):
     first = kill(cli, PROGRAMS[name])
-    assert "would run its set-up again" in first.err
+    assert "reitos" not in first.err and "would run its set-up again" in run_status.notes_of(cli.data)
     second = cli(*RUN)
     assert_rebuilt(cli, second)
     assert "step 1\n" not in second.out.partition("step 4\n")[0]
-    assert "The savepoint lacks" in second.err and "Verified" in second.err, second.err
+    assert "The savepoint lacks" in run_status.notes_of(cli.data) and "Verified" in second.err, second.err
     assert results(second.out) == run_plainly(cli)
 
 
 def test_verdict_names_the_way_and_the_gap(cli):
-    first = kill(cli, PROGRAMS["one loop"])
+    kill(cli, PROGRAMS["one loop"])
     [status] = run_status.read_all(cli.data)
     assert status["protection"] == {"state": "unchecked", "code": "value-unsaved", "way": "rebuild"}
-    assert "set-up again, because model could not be saved (_multiprocessing.SemLock" in first.err
+    assert "set-up again, because model could not be saved (_multiprocessing.SemLock" in status["notes"][0]
 
 
 def test_rebuilt_run_is_rebuilt_again(cli):
@@ -306,7 +306,7 @@ SOURCES = {
 
 @pytest.mark.parametrize("name", SOURCES)
 def test_loop_that_only_maps_has_no_savepoint_with_a_feeder(cli, name):
-    first = kill(cli, f"""
+    kill(cli, f"""
         import queue, subprocess, threading
         model, waiting = Model(), queue.Queue(2)
         def produce():
@@ -318,7 +318,7 @@ def test_loop_that_only_maps_has_no_savepoint_with_a_feeder(cli, name):
             cues(int(line))
         print("result", output)
         """)
-    assert "would run its set-up again" not in first.err
+    assert "would run its set-up again" not in run_status.notes_of(cli.data)
     assert results(cli(*RUN).out) == run_plainly(cli)
 
 
@@ -371,7 +371,8 @@ def test_savepoint_is_restored_by_default_and_rebuilt_on_request(cli):
 
 def test_forced_restoring_takes_no_savepoint_with_gaps(cli):
     cli.env["REITOS_CONTINUE"] = "restore"
-    assert "would run its set-up again" not in kill(cli, PROGRAMS["one loop"]).err
+    kill(cli, PROGRAMS["one loop"])
+    assert "would run its set-up again" not in run_status.notes_of(cli.data)
     assert cli(*RUN).out.startswith("step 1\n")
 
 

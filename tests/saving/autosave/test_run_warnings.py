@@ -51,10 +51,16 @@ def test_a_savepoint_withdraws_the_warning_until_the_next_one_is_overdue(nb):
 
 @pytest.mark.parametrize("code", [0, 1])
 def test_a_command_keeps_its_warning_only_if_it_fails(nb, code):
-    (nb.folder / "load.py").write_text(f"{SET_UP}make_overdue()\nraise SystemExit({code})")
+    is_old = "service._active.protection._started = float('-inf')\n"
+    (nb.folder / "load.py").write_text(f"{SET_UP}{is_old}make_overdue()\nraise SystemExit({code})")
     shown, *later = history_of_warning(nb.run(f"!{PYTHON} load.py"))
     assert "No savepoint was taken" in shown
     assert later == ([] if code else [""])
+
+
+def test_a_script_gets_no_warning_in_the_first_minutes_of_its_set_up(nb):
+    (nb.folder / "load.py").write_text(f"{SET_UP}make_overdue()")
+    assert not nb.run(f"!{PYTHON} load.py").of("display_data")
 
 
 def test_a_command_that_has_a_savepoint_is_told_its_time(nb):

@@ -143,8 +143,10 @@ def test_notices_of_the_program_reach_the_cell_with_codes_and_fields(nb):
     nb.crash_in("!python train.py a hold")
     notices = [each["content"]["metadata"]["reitos"] for each in nb.run("%reitos continue").of("display_data")]
     relayed = {each["fields"]["text"]["code"]: each for each in notices if each["code"] == "command-notice"}
-    assert relayed["files-returned"]["fields"]["text"]["fields"] == {"files": name}
-    assert relayed["files-returned"]["notice"] == "info"
+    [marker] = [relayed[code] for code in relayed if code.startswith("continuing")]
+    assert marker["fields"]["text"]["fields"] and marker["notice"] == "info"
+    assert "files-returned" not in relayed
+    assert f"train.py: Files returned to the savepoint: {name}." in nb.text("%reitos details")
 
 
 def test_running_the_cell_again_starts_over_and_releases_the_child(nb):

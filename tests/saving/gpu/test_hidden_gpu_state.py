@@ -81,7 +81,7 @@ def test_script_with_recurrent_dropout_continues_only_with_consent():
         doubts = "cudnn-dropout-unsaved cudnn-dropout-unsaved"
         out, err = cli.start(*command).communicate(timeout=DEADLINE)
         assert out.splitlines() == ["0 1", "1 2", "2 3", "3 4", doubts], err
-        assert "REITOS_CONTINUE=inexact" in err
+        assert "only if you add --apply" in err
 
         assert "cuDNN's dropout state" in cli(*command, rc=2).err
         plan = cli.start(*command, "--dry-run").communicate(timeout=DEADLINE)

@@ -6,6 +6,7 @@ import signal
 import subprocess
 
 import pytest
+import run_status
 from cli import BUILD, PYTHON, code
 from cuda_double import ML_PYTHON
 from long_cells import CUES
@@ -260,7 +261,7 @@ def test_undo_log_of_the_last_machine_is_not_used(rent, tmp_path):
     _, files = machine.run_plainly()
     kill_in_training(machine)
     machine.replace()
-    assert "returned to the savepoint" not in machine(*RUN).err
+    assert "returned to the savepoint" not in machine(*RUN).err + run_status.notes_of(machine.data)
     assert tree(machine.work) == files
 
 

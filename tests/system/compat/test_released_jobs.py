@@ -114,7 +114,7 @@ def test_repeated_steps_are_compared_with_the_witness(reitos):
 
 @with_archives("gaps")
 def test_savepoint_with_gaps_is_rebuilt(reitos):
-    assert "Running the set-up again" in assert_continues(reitos, killed=REMAINING)
+    assert "The set-up ran again" in assert_continues(reitos, killed=REMAINING)
 
 
 @with_archives("fork")

@@ -25,7 +25,7 @@ EMPTY_NOTEBOOK = json.dumps({"cells": [], "metadata": {}, "nbformat": 4, "nbform
 # The notices of the result `differs`.
 ALARMS = "witness-differs", "witness-other-result", "witness-other-file", "witness-damage", "witness-raised"
 RESTORE, REBUILD = WAYS = "restore", "rebuild"
-SET_UP_STARTS, LOOP_RESUMES = "Running the set-up again", "Continuing "  # the first words of two notices
+LOOP_RESUMES, SET_UP_RAN = "Continuing ", "The set-up ran again"  # words of the same notice
 
 
 def environment_for(way):
@@ -54,9 +54,7 @@ class Output:
 
     def follow(self, notice):
         """Takes note of the notices with which a cell continues."""
-        if notice.startswith(SET_UP_STARTS):
-            self.set_up = ""
-        elif notice.startswith(LOOP_RESUMES) and self.set_up is None:
+        if notice.startswith(LOOP_RESUMES) and SET_UP_RAN not in notice:
             self.way = RESTORE
         elif notice.startswith(LOOP_RESUMES):
             self.way, self.set_up = REBUILD, self.stdout

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 SWITCH = "REITOS_PROTECTION_CHECKS"
 OVERDUE_INTERVALS = 2
-IMPORTS_MAX_S = 600  # from the run's start; after that, an import may hang or be the program itself
+SET_UP_MAX_S = 600  # from the run's start; after that, an import or a long call may be the program itself
 # A run with these causes keeps its verdict, because its next savepoint follows the running iteration.
 LONG_ITERATION_CODES = {"iteration-not-ended", "ranks-not-aligned"}
 # The run is in one long step. Which of these describes it changes from moment to moment.
@@ -207,12 +207,20 @@ class Protection:
 
     # ---- missing savepoints ----
 
+    def _is_before_training(self) -> bool:
+        """Returns whether a script seems to be in its set-up. Unlike a cell, it cannot withdraw a warning."""
+        if not self._is_script or self._rebuilding.has_saved_training or self._activity.is_in_loop():
+            return False
+        return time.monotonic() - self._started < SET_UP_MAX_S
+
     def report(self, why: str) -> None:
         """Records why the run lacks a savepoint that it should have, and says so once for each cause."""
         if self._has_stopped_saving:
             return
         self._cause = why
         self._update()
+        if code_of(why) in BUSY_CODES and self._is_before_training():
+            return
         execution = self._execution
         if execution.where:
             notice = message("savepoint-overdue", time=execution.time, why=why)
@@ -245,7 +253,7 @@ class Protection:
 
     def _is_importing(self, frame: types.FrameType) -> bool:
         """Returns whether the run is still importing libraries, for which no savepoint is expected."""
-        if self._execution.where or time.monotonic() - self._started > IMPORTS_MAX_S:
+        if self._execution.where or time.monotonic() - self._started > SET_UP_MAX_S:
             return False
         return any(_is_library_import(each) for each, _ in traceback.walk_stack(frame))
 

@@ -15,7 +15,7 @@ from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common import deviations, late_checks
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notice, Notices
-from reitos.wording import losses
+from reitos.wording import details, losses
 from reitos.wording.losses import code_of
 from reitos.wording.messages import message
 
@@ -23,8 +23,7 @@ AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
 SUSPENDED = "reitos_suspended"  # likewise; see src/kernels/shim/suspended.h
 VISIBLE_LINES = 40  # a new value, an edit or a change that has no effect must not be folded away
-# These notes only say that a cell that has stepped aside goes on as if it had not.
-ROUTINE_CODES = {"downtime-skipped", "configuration-changed", "inputs-sampled"}
+ROUTINE_CODES = {"configuration-changed"}  # a cell that has stepped aside goes on as if it had not
 
 
 def read_preemption_ticket(metadata: dict[str, Any]) -> dict[str, Any]:
@@ -53,6 +52,8 @@ class ContinuedOutput:
         self._clears = 0  # when that was shown
         self._stop_filtering = host.filter_displays(self._updates)
         deviations.clear()
+        if transcript:
+            details.recent.clear()  # those of earlier cells
 
     def _is_in_place(self, autosave: Autosave) -> bool:
         """A command in another cell leaves the earlier output where it is, and so does a move to a job."""
@@ -88,6 +89,8 @@ class ContinuedOutput:
             if notes := [note for note in inexact + notes if code_of(note) not in ROUTINE_CODES]:
                 self._notices.show(losses.join(notes), False, visible_lines=VISIBLE_LINES)
             return
+        if "rebuilding" in map(code_of, notes):  # its output may have looked like that of a new start
+            inexact.insert(0, message("set-up-ran-again"))
         crash = self._metadata.get(AUTOMATIC)
         if not crash or not self._transcript:
             line = message("continuing", count=autosave.count, savepoint=autosave.describe())

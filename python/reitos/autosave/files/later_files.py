@@ -230,7 +230,7 @@ class LaterFiles:
         is_unwanted = is_deleted and not self.gaps.is_of_unfinished_run(node)
         if not self.is_paused and (is_unwanted or self.gaps.is_repeated(node)):
             self._add_expendable(kept, node_at(kept))
-        self._report_kept(path, kept)
+        self._report_kept(path, kept, self.gaps.is_repeated(node))
 
     def _on_failure(self, path: str, error: OSError, is_repeated: bool) -> None:
         why = error.strerror or str(error)
@@ -246,9 +246,11 @@ class LaterFiles:
             self._reported.add((text.code, place))
             self._notices.show(text, is_warning)
 
-    def _report_kept(self, path: str, kept: str) -> None:
+    def _report_kept(self, path: str, kept: str, is_repeated: bool) -> None:
         if self.is_paused:
             text = message("paused-file-kept", path=shown(path), kept=shown(kept))
+        elif is_repeated:
+            text = message("repeated-file-kept", path=shown(path), kept=shown(kept))
         else:
             text = message("later-file-kept", path=shown(path), kept=shown(kept))
         self._show_once(text, kept.partition(SUFFIX)[0], is_warning=False)

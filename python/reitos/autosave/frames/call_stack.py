@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import itertools
 import linecache
+import os
 import sys
 import traceback
 import types
@@ -339,6 +340,8 @@ def describe(levels: list[Level]) -> str:
         place += f" of {level.frame.f_code.co_name}()"
         if is_library(level.frame.f_code):
             place += " in " + str(level.frame.f_globals.get("__name__")).partition(".")[0]
+    if "__file__" in level.frame.f_globals and not is_library(level.frame.f_code):  # a cell has no file
+        place += " in " + os.path.basename(level.frame.f_code.co_filename)
     if isinstance(loop, ast.While):
         return f"in {place}"
     word = "in"

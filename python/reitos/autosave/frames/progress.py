@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import itertools
 import json
 import re
 import types
@@ -25,6 +26,8 @@ UNITS = re.compile(UNIT + "(?:_(?:i|id|idx|index|num|no))?")
 TOTALS = re.compile(UNIT + "e?s", re.IGNORECASE)
 SCOPE = re.compile("_(?:in|of|per|this|since|within)_.*")  # as in `steps_in_epoch`, which counts steps
 INDICES = re.compile("i|j|b|n|it|idx|index")
+STEPS = {"step", "batch", "iteration"}  # the units below which a loop only does a part of one step
+VALUE_ITERATORS = type(iter([0])), type(iter((0,))), itertools.product
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(\x07|\x1b\\))")
 BAR_LABEL = re.compile(r"</progress>\s*((?:(?!</?[a-z]).)*)")  # the text beside an HTML bar, up to the next tag
 WARNING = re.compile(r"^\S+:\d+: \w*Warning: .*\n  \S.*$", re.MULTILINE)  # with the source line that it quotes
@@ -38,6 +41,7 @@ class Counter(NamedTuple):
     is_innermost: bool  # the cell is at a boundary of this very loop
     unit: str = ""  # what it counts, if its loop tells that
     follows_gap: bool = False  # it starts over in an enclosing loop that has no counter
+    is_listed: bool = False  # its loop takes it from a list of values
 
 
 def is_counter(value: object) -> bool:
@@ -144,7 +148,9 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             if name and (is_users or _is_library_counter_shown(name, has_gap)):
                 unit = _unit_of_total(loop) if is_outermost else "step" * (taken is not None)
                 is_in_epoch = counts_epochs(name) or unit == "epoch"
-                yield Counter(name, frame_reader.value_of(level.frame, name), is_innermost, unit, has_gap)
+                is_listed = type(level.stack().iterators.get(loop)) in VALUE_ITERATORS
+                yield Counter(name, frame_reader.value_of(level.frame, name), is_innermost, unit, has_gap,
+                              is_listed)
                 has_gap = False
             else:
                 if taken is None and is_innermost and is_users:
@@ -205,15 +211,19 @@ def _describe_counter(counter: Counter, outer: list[str]) -> str | None:
         if len(outer) == 2 and "=" not in outer[1]:
             return None  # "epoch 4, batch 9" needs no "i = 1"
     if not is_placeholder(name):
-        return f"{name[:NAME_MAX]} = {value}"
+        is_helper = counter.follows_gap or STEPS.intersection(outer_units)
+        return None if is_helper and not unit else f"{name[:NAME_MAX]} = {value}"
     if "iteration" in outer_units:
         return None
     return f"iteration {value:,}"
 
 
 def describe_place(levels: list[Level]) -> str | None:
-    """As in "at epoch 3, step 1,250". None unless the counters are like those of a training."""
-    counters = list(_counters(levels))[:COUNTERS_MAX]
+    """As in "at epoch 3, step 1,250". None unless the counters are like those of a training.
+
+    It leaves out what counts no progress: a setting from a list, and the index of a loop within one step.
+    """
+    counters = [each for each in _counters(levels) if _unit_of(each) or not each.is_listed][:COUNTERS_MAX]
     if len(counters) < 2 and not any(map(_unit_of, counters)):
         return None
     if counters[0].follows_gap and _unit_of(counters[0]) != "epoch":

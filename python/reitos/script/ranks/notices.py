@@ -6,17 +6,15 @@ from reitos.autosave.checking import protection
 from reitos.wording.losses import Note
 from reitos.wording.messages import message
 
-CONTINUING_CODES = {"continuing", "continuing-at", "rebuilding"}  # only rank 0 prints these
+CONTINUING_CODES = {"continuing", "continuing-at"}  # only rank 0 prints these
 # A job prints one message on each of these topics, whatever its fields are. The keys are codes.
 TOPICS = {
     "savepoint-kept": "kept",
     "previous-savepoint-tried": "previous",
     "next-attempt-starts-plainly": "next attempt",
     "next-attempt-rebuilds": "next attempt",
-    "protection-by-rebuilding": "by rebuilding",
-    "rebuilt-with-gaps": "gaps",
-    "protection-unchecked": "not checked",
     "command-continues": "continues",
+    "run-paused": "continues",
     "savepoint-not-mirrored": "not mirrored",
     "ranks-not-mirrored": "not mirrored",
     "ranks-unsaved": "unsaved",

@@ -18,6 +18,7 @@ from reitos.script import Refused, report
 from reitos.script.common.run_file import RunFile
 from reitos.script.common.source import Script
 from reitos.state.common import continue_options
+from reitos.wording import losses
 from reitos.wording.messages import message
 
 
@@ -65,6 +66,7 @@ def report_at_exit(execution: Execution, saved_at: str, where: str | None) -> No
     """
     if execution.divergence and not reitos.script.notices_file:
         return
-    report(message("command-continues", time=saved_at, where=where))
+    cause = message("run-paused") if execution.is_paused else ""
+    report(losses.join([cause, message("command-continues", time=saved_at, where=where)], " "))
     if execution.unsaved.is_stale or (execution.unsaved.is_behind and execution.state_files.has_any):
         report(message("savepoint-outlived"))

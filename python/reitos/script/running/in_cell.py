@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 INTERVAL = "REITOS_STATE_AUTOSAVE"
 NOTICES_MAX = 1 << 18  # bytes
 TOOL_CODES = {"not-own-program", "source-not-found"}  # nobody has asked for savepoints of a tool
-ROUTINE_CODES = {"continuing", "continuing-at", "step-skipped", "files-returned"}  # the others are warnings
+ROUTINE_CODES = {"continuing", "continuing-at", "step-skipped"}  # the others are warnings
 # These warnings no longer matter once the command has succeeded.
 PROTECTION_CODES = {"no-savepoint", "savepoint-overdue", "savepoint-after-all", "savepoints-need-consent",
                     "check-failed"}

@@ -22,6 +22,7 @@ import types
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
+import reitos.script
 from reitos.autosave import NotResumable
 from reitos.autosave.continuing import load_failures
 from reitos.autosave.files import events, journal
@@ -71,8 +72,8 @@ from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, environment, modules, registries, secret_values
 from reitos.state.pytorch import launcher_calls
-from reitos.wording import losses
-from reitos.wording.messages import message, reason_of
+from reitos.wording import details, losses
+from reitos.wording.messages import SCRIPT, message, reason_of, render
 
 if TYPE_CHECKING:
     from reitos.autosave.records.verification import Verification
@@ -200,8 +201,10 @@ class Run:
         return self._keeper.running_cell
 
     def _show_notice(self, notice: Notice) -> None:
-        """Prints a notice of the engine, without its details."""
+        """Prints a notice of the engine, without its details. A cell that waits for the script gets those."""
         text = notice.text
+        if not reitos.script.notices_file:
+            text = details.set_aside(render(text, SCRIPT))[0]
         if self.returns:
             lines = losses.lines_of(text)
             text = losses.join([line for line in lines if losses.code_of(line) not in ROUTINE_CODES])
@@ -670,12 +673,13 @@ class Run:
         self._savepoints += 1
         self._signals.on_savepoint()
         cell = self._keeper.running_cell
+        inform = details.recent.append if self.has_continued else report  # each attempt would say the same
         if cell and cell.long_interval.text and not self._has_reported_interval:
             self._has_reported_interval = True
-            report(cell.long_interval.text)
+            inform(cell.long_interval.text)
         if cell and not self._has_reported_deferral and (notice := cell.durability.describe_long_gap()):
             self._has_reported_deferral = True
-            report(notice)
+            inform(notice)
         self.saved.emit()
 
     def _detach_child(self) -> None:

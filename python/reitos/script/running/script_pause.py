@@ -28,7 +28,6 @@ from reitos.autosave.saving.status import launch_command, record_file
 from reitos.autosave.saving.status.pause_answer import PAUSED, REFUSED, PauseAnswer
 from reitos.autosave.saving.stopping.pause import DURABLE_S
 from reitos.kernel.keeper import Keeper
-from reitos.script import report
 from reitos.script.common import callers
 from reitos.script.common.callers import Process
 from reitos.script.common.job import Attempt
@@ -191,7 +190,7 @@ class ScriptPause(PauseAnswer):
         if obstacle:
             cell.pause.refuse(obstacle)
         else:
-            self._announce()
+            self._begin_stop(cell)
             cell.further_steps.exit_after(self._stop)
 
     def _on_savepoint_of_rank(self, cell: RunningCell) -> None:
@@ -208,7 +207,7 @@ class ScriptPause(PauseAnswer):
         if refusal := _count_votes(votes):
             self.refuse(refusal)
         elif any(each["is_wanted"] for each in votes):
-            self._announce()
+            self._begin_stop(cell)
             self._stop()
 
     # ---- step 3 ----
@@ -225,10 +224,10 @@ class ScriptPause(PauseAnswer):
             found[:0] = callers.of_srun(self._launch)
         return found
 
-    def _announce(self) -> None:
+    def _begin_stop(self, cell: RunningCell) -> None:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a spawned rank gets it when its parent exits
         ctypes.CDLL(None).fflush(None)
-        report(message("run-paused"))
+        cell.execution.is_paused = True  # for the line that says where the command continues
 
     def _stop(self) -> NoReturn:
         """Ends the process in any case, because the other ranks do. After further steps, for any thread."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator
@@ -32,6 +33,14 @@ STREAMS = Patch("sys.stdout.write, sys.stderr.write",
                 "In a script, copies the end of the output, whose last line `reitos runs` shows.")
 
 
+def _end_line() -> str:
+    """Returns a line break if the program may be in the middle of a line.
+
+    The tail mixes both streams. So a progress bar anywhere in it may still be open, if they go to two files.
+    """
+    return "\n" if re.search(r"\r|[^\n]\Z", _state.output_tail()) else ""
+
+
 class OutputTail:
     """Records what Python writes to the standard streams, until close()."""
 
@@ -41,6 +50,7 @@ class OutputTail:
         self._last = "", ""  # the tail and its line
         for stream, write in self._writes.items():
             STREAMS.replace(stream, "write", write)
+        script.end_line = _end_line
 
     def last_line(self) -> str:
         """Returns the last line that is not blank. For any thread."""

@@ -19,6 +19,7 @@ from reitos.state.common import descriptor_origins
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
 from reitos.wording import losses
+from reitos.wording.details import set_aside
 from reitos.wording.messages import to_record
 
 VISIBLE_LINES = 2
@@ -69,17 +70,19 @@ class Notice(NamedTuple):
         return f"{self.text}\n{self.details}".rstrip("\n")
 
     def content(self) -> dict[str, Any]:
-        """Of a display_data message."""
+        """Of a display_data message. Its text is empty if all lines are details, which it sets aside."""
+        text, aside = set_aside(self.text)
+        shown = self._replace(text=text, details=losses.join([*aside, self.details]))
         level = "warning" if self.loud else "info"
-        plain = self.text + DETAILS_HINT * bool(self.details)
-        marker: dict[str, Any] = {"notice": level, "details": self.details}
+        plain = text + DETAILS_HINT * bool(shown.details)
+        marker: dict[str, Any] = {"notice": level, "details": shown.details}
         if variables := losses.variables_of(self.text):
             marker["variables"] = variables
         record = to_record(self.text)
         marker.update({key: record[key] for key in ("code", "fields", "parts") if key in record})
         code = losses.code_of(self.text)
-        box = BOX.format(title=f' title="{code}"' if code else "", rgb=COLOURS[level], body=self._html())
-        data = {"text/plain": plain, "text/html": box} if plain else {"text/plain": ""}
+        box = BOX.format(title=f' title="{code}"' if code else "", rgb=COLOURS[level], body=shown._html())
+        data = {"text/plain": plain, "text/html": box} if text else {"text/plain": ""}
         transient = {"display_id": self.display_id} if self.display_id else {}
         return {"data": data, "metadata": {"reitos": marker}, "transient": transient}
 

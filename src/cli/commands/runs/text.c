@@ -273,6 +273,12 @@ static void print_field(const char *label, const char *text)
         runs_print_line(stdout, "%-*s%s", INDENT, label, text);
 }
 
+static void print_list(const char *label, const json_t *texts)
+{
+    for (size_t i = 0; i < json_array_size(texts); i++)
+        print_field(i ? "" : label, json_string_value(json_array_get(texts, i)));
+}
+
 static void print_command(const json_t *words)
 {
     autobuf struct buf line = BUF_INIT(BUF_DEFAULT_MAX);
@@ -304,9 +310,8 @@ void runs_print_details(const json_t *run)
     print_field("Launcher", json_get_str(run, "launcher", NULL));
     print_field("Folder", json_get_str(run, "folder", NULL));
     print_field("Host", json_get_str(run, "host", NULL));
-    const json_t *kept = json_object_get(run, "kept");
-    for (size_t i = 0; i < json_array_size(kept); i++)
-        print_field(i ? "" : "Kept", json_string_value(json_array_get(kept, i)));
+    print_list("Kept", json_object_get(run, "kept"));
+    print_list("Notes", json_object_get(run, "notes"));
     putchar('\n');
     runs_print_health(run);
     runs_print_attempts(run);

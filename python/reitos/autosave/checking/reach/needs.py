@@ -269,8 +269,7 @@ class Needs:
         inexact = []
         for key, (value, cause) in self._found.inexact.items():
             if name := self._reached.labels.get(key):
-                text = message("value-inexact", name=name, cause=cause,
-                               use=obstacles.use_of(name, self._levels))
+                text = message("value-inexact", name=name, cause=cause)
                 if episodes.is_environment(value) and episodes.steps_before_reset(self._levels):
                     return message("inexact-in-episode", why=text)
                 inexact.append((self._namespace.get(name) is not value, text))

@@ -1,4 +1,4 @@
-"""Says which value keeps a cell from continuing, whose it is, and where the cell needs it."""
+"""Says which value keeps a cell from continuing, and whose it is."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import ast
 import re
 from typing import TYPE_CHECKING, Any
 
-from reitos.autosave.frames.call_stack import Level, is_library
+from reitos.autosave.frames.call_stack import Level
 from reitos.state.common.reflection import class_name
 from reitos.state.common.restored import RUNNING_CELL, excerpt
 from reitos.wording import losses
@@ -67,36 +67,6 @@ def _name_of_part(position: Position, path: str, levels: list[Level]) -> str:
     return LOOPS
 
 
-def _next_read(name: str, level: Level) -> int | None:
-    """The first line that reads the variable, from the start of the level's running statement."""
-    lines = (node.lineno for node in ast.walk(level.map.body.root)
-             if isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Load))
-    start = getattr(level.path[1], "lineno", 0)
-    return min((line for line in lines if line >= start), default=None)
-
-
-def _use_of_local(path: str, levels: list[Level]) -> str | None:
-    """If the serializer's `path` leads to a variable that one of the user's functions goes on to read."""
-    match = LOCAL.search(path)
-    if match is None or not levels:
-        return None
-    level = [level for level in levels if level.definition][int(match[1])]
-    if is_library(level.frame.f_code):
-        return None
-    line = _next_read(match[2], level)
-    if line is None:
-        return None
-    return f", and line {line} in {level.frame.f_code.co_name}() needs it"
-
-
-def use_of(name: str, levels: list[Level]) -> str:
-    """The first line of the cell's running statement that reads the variable, or else the running line."""
-    if not levels:
-        return ""
-    top = [level for level in levels if not level.definition][-1]
-    return f", and line {_next_read(name, top) or top.frame.f_lineno} needs it"
-
-
 def describe_unsaved(variable: str, reason: str, position: Position, levels: list[Level],
                      owner: str | None) -> str:
     """`reason` is the serializer's, and may start with a path. `owner`: the library's object that has it."""
@@ -104,5 +74,4 @@ def describe_unsaved(variable: str, reason: str, position: Position, levels: lis
     why = re.sub(r"^((\w+[.\[].*?|part of \w+|library state \S+): )+", "", reason)
     if owner:
         why = f"{owner}: {why}"
-    return message("value-unsaved", name=name, why=why,
-                   use=_use_of_local(reason, levels) or use_of(name, levels))
+    return message("value-unsaved", name=name, why=why)

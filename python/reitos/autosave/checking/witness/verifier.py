@@ -482,8 +482,11 @@ class Verifier:
         return loss
 
     def _count_steps(self) -> int:
-        """Returns the passes of the busiest loop. Nested ones pass their boundaries in the same step."""
-        return max(self._passes.values(), default=0)
+        """Returns the steps of the busiest optimizer, or if none has stepped, the passes of the busiest loop.
+
+        A followed loop may be an evaluation's or the one over the epochs, so its passes come second.
+        """
+        return max((self._context.execution.optimizer_steps or self._passes).values(), default=0)
 
     def _describe_place(self, levels: list[Level]) -> StepLabel:
         return StepLabel(self._count_steps(), progress.describe_counters(levels))

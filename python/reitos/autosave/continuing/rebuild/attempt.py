@@ -165,7 +165,8 @@ class Attempt:
         self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
-        cell.notices.show(message("rebuilding", place=autosave.where, why=ways.name_cells(why, cells)), False)
+        self._notes.append(message("rebuilding", place=autosave.where, why=ways.name_cells(why, cells)))
+        cell.notices.show(self._notes[-1], False)  # a detail, which is wanted while the set-up runs
         if cells:
             self._notes.append(message("earlier-cells-ran", cells=ways.describe_cells(cells)))
         cell.host.timer.call_soon(cell.host.timer.call_later, POLL_S, self._on_timer)

@@ -34,6 +34,8 @@ from reitos.resources import gate
 from reitos.scratch.session import birth_of
 from reitos.state.common import continue_options, cuda_driver
 from reitos.state.common.notices import Notices
+from reitos.state.process.secret_values import masked_text
+from reitos.wording.details import recent
 from reitos.wording.losses import code_of
 from reitos.wording.messages import CELL, SCRIPT, message, render
 
@@ -43,6 +45,7 @@ HELD_TICKS = 2  # where a position lasts this long, the last sample says at whic
 HEARTBEAT_S = 30  # readers on other hosts cannot look for the process
 LOCK_S = 5  # a stalled disk may hold up the other thread
 KEPT_MAX = 10  # names of kept files; they must fit into the status file
+NOTE_MAX = 500  # characters of each detail, likewise
 GPU_LIBRARIES = "torch", "jax", "tensorflow", "cupy", "numba"
 
 
@@ -216,6 +219,7 @@ class Publisher:
             if line := self._read_output():
                 self._record["last_line"] = line
             self._sample_kept()
+            self._record["notes"] = [masked_text(line)[:NOTE_MAX] for line in list(recent)]
 
     def _sample_kept(self) -> None:
         """Adds the files that have been kept since the last sample to those of this and earlier attempts."""

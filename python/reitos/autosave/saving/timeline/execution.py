@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import enum
 import os
@@ -286,6 +287,8 @@ class Execution:
         self.verdict: Verdict | None = None  # see protection.py
         self.loaded: Verdict | None = None  # the outcome of the last attempt to load one of its savepoints
         self.verification: Verification | None = None  # of the steps that this attempt has repeated
+        self.is_paused = False  # a script's process ends at its last savepoint, on request
+        self.optimizer_steps = collections.Counter[int]()  # among the repeated steps, by id() of the optimizer
         self.witnessed_steps = 0  # after its last exact savepoint, up to the last one that the witness has
         self.writable_files: list[str] = []  # that are open in its last exact savepoint
         self.timeline = Timeline()
