@@ -223,6 +223,8 @@ static bool continue_pause(struct gpu_tenant *t, int64_t now)
  * offloading is not enough. Returns whether requests must wait. */
 static bool release_without_driver(struct gpu_tenant *t, int64_t now)
 {
+    if (loan_state(t->loan) == LOAN_STOPPED)
+        return true; /* the scheduler suspends a paused cell instead */
     if (tenant_is_offloaded(t) && now - t->offload.finished_us < REPLAN_US)
         return true;
     /* A release ahead of demand is not worth a restart, and is about to be withdrawn. */
@@ -256,7 +258,7 @@ static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
     if (!wanted)
         return false;
     bool awaits_save = find_process(t, is_saving) && now - t->wanted_us <= SAVE_TIMEOUT_US;
-    if (shrinking || (awaits_save && find_process(t, is_poisoned)))
+    if ((shrinking && !tenant_is_offloaded(t)) || (awaits_save && find_process(t, is_poisoned)))
         return true;
     if (loan_status(t->loan)->left_share <= loan_status(t->loan)->keep_share)
         return false; /* the demand has been met, and is about to be withdrawn */
