@@ -19,8 +19,8 @@ GPUS_MAX = 8
 STEPS = ("init", "context", "get_state", "lock", "checkpoint", "restore", "unlock")
 FAULTS = {None: 0, "refuse": 801, "hang": -1, "fail": -2, "crash": -3}
 STATES = ("running", "locked", "checkpointed", "failed")
-SWITCHES = ("link_ms_per_gib", "checkpoint_api", "queries_block", "launch_ms", "corrupt_restore", "cuda_version",
-            "handover_ms_per_gib", "time_slicing", "moves", "stale_bus_id", "clean_failures",
+SWITCHES = ("link_ms_per_gib", "checkpoint_api", "queries_block", "launch_ms", "corrupt_restore",
+            "cuda_version", "handover_ms_per_gib", "time_slicing", "moves", "stale_bus_id", "clean_failures",
             "private_calls_block", "copy_ms_per_gib", "copy_error", "copies_before_error")
 MOVES = ("work", "ignored", "refused")
 FUTEX_TID_MASK = 0x3FFFFFFF

@@ -175,10 +175,19 @@ uint32_t tenant_unmovable_share(const struct gpu_tenant *t)
     return tenant_is_offloaded(t) ? tenant_kept_share(t) : 0;
 }
 
+/* The pause of a cell with a resource request stops its processes. They could not free more later,
+ * so everything must go at once. */
+static uint32_t find_keep_share(const struct gpu_tenant *t)
+{
+    const struct loan_status *s = loan_status(t->loan);
+    bool will_be_stopped = s->preempting && !t->loan->implicit && t->ops->is_own_process;
+    return will_be_stopped ? 0 : s->keep_share;
+}
+
 static uint32_t find_missing_share(const struct gpu_tenant *t)
 {
     uint32_t kept = tenant_kept_share(t);
-    return kept - MIN(kept, loan_status(t->loan)->keep_share);
+    return kept - MIN(kept, find_keep_share(t));
 }
 
 bool tenant_has_offloaded_enough(const struct gpu_tenant *t)
@@ -232,7 +241,7 @@ bool tenant_prefers_offloading(const struct gpu_tenant *t)
         return false;
     if (!gpu_tenant_can_checkpoint(t) || find_process(t, is_away))
         return true;
-    if (loan_status(t->loan)->keep_share < find_residue(t, true))
+    if (find_keep_share(t) < find_residue(t, true))
         return false;
     struct checkpoint_estimate driver =
         checkpointer_estimate(t->host->checkpointer, t->loan->tenant.bytes);

@@ -8,9 +8,9 @@ Parking lets the loop wait between two iterations (gate/boundaries.h). The norma
 3. The main thread waits there until the memory is back. A savepoint that becomes due meanwhile reads the
    memory's host copy, so the run can be saved, paused, interrupted and stopped without its GPU.
 
-If no boundary comes in time, which for a small request is 0.1 s, the shim offloads anyway, and the program waits
-in its next CUDA call. It can only be interrupted there. Ranks are parked together, after an optimizer step
-(resources/ranks.py).
+If no boundary comes in time, which for a small request is 0.1 s, the shim offloads anyway, and the program
+waits in its next CUDA call. It can only be interrupted there. Ranks are parked together, after an optimizer
+step (resources/ranks.py).
 """
 
 from __future__ import annotations
