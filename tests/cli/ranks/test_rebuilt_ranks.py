@@ -297,7 +297,7 @@ def test_deepspeed_is_rebuilt(job, stages):
 def test_ranks_fall_back_together(job, fault, why):
     job.write(FAULTS)
     done = kill_and_repeat(job, job.python, *job.torchrun(2), "train.py", fault=fault)
-    assert why in done.err and "only what the run had learned" in done.err
+    assert why in run_status.notes_of(job.data) and "only what the run had learned" in done.err
     assert [job.count_steps(step) for step in (5, 6)] == [1, 2]
 
 

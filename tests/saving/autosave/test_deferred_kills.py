@@ -100,7 +100,7 @@ def assert_script_survives(ends, choices, folder):
             out, err = run.communicate(timeout=scaled(300))
             assert run.returncode in (-signal.SIGKILL, -signal.SIGALRM) or "RuntimeError: cue" in err, err
             assert first_step(out) in starts, (ends, end, err)
-            assert err.count("savepoints stay in memory") == 1
+            assert err.count("savepoints stay in memory") == ("Continuing" not in err)  # else it is a detail
             starts = next_starts
         write_plan(cli.work, {})
         assert first_step(cli("run", "train.py", "--resume").out) in starts

@@ -292,7 +292,7 @@ def test_script_with_gaps_takes_edits_with_consent(cli):
     text = "import json\n" + script.read_text().replace("value * 1", "value * 10")
     text = text.replace("range(2)", "range(3)")
     script.write_text(text.replace("model.size = 3", "model.size = 1 / 0"))
-    assert "Running the set-up" not in cli(*RUN, rc=2).err
+    assert "ZeroDivisionError" not in cli(*RUN, rc=2).err  # the set-up has not run
     assert "ZeroDivisionError" in cli(*RUN, "--apply", rc=2).err
     script.write_text(text.replace("model.size = 3", "half = 2; model.size = 2 * half"))
     assert results(cli(*RUN, "--apply").out) == [f"result {[3] * 6 + [40] * 9} 15 True"]
@@ -365,7 +365,8 @@ def test_savepoint_is_restored_by_default_and_rebuilt_on_request(cli):
     cli.env["REITOS_CONTINUE"] = "rebuild"
     second = cli(*RUN)
     assert_rebuilt(cli, second)
-    assert second.out.startswith("set-up\nstep 7\n") and "The savepoint lacks" not in second.err
+    assert second.out.startswith("set-up\nstep 7\n")
+    assert "The savepoint lacks" not in run_status.notes_of(cli.data)
     assert results(second.out) == run_plainly(cli)
 
 
@@ -396,7 +397,7 @@ def test_restored_run_that_differs_is_rebuilt(cli, factor):
     second = cli(*RUN)
     assert_rebuilt(cli, second)
     cause = "did not repeat its steps" if "isdigit" in factor else "a restored attempt has raised ValueError"
-    assert cause in second.err and "Verified" in second.err
+    assert cause in run_status.notes_of(cli.data) and "Verified" in second.err
     assert results(second.out) == run_plainly(cli)
 
 
@@ -404,7 +405,7 @@ def test_restored_run_that_raises_later_is_rebuilt_by_the_next_command(cli):
     kill(cli, HIDDEN_FACTOR.format("int(locale.textdomain(None)) if count == 11 else 1"), WHOLE)
     assert "ValueError" in cli(*RUN, rc=1).err
     third = cli(*RUN)
-    assert "a restored attempt has raised ValueError" in third.err
+    assert "a restored attempt has raised ValueError" in run_status.notes_of(cli.data)
     assert results(third.out) == run_plainly(cli)
 
 
@@ -419,6 +420,6 @@ def test_savepoint_that_cannot_be_restored_is_rebuilt(cli):
         print("result", handle.count)
         """, WHOLE)
     second = cli(*RUN)
-    assert "its savepoint cannot be restored" in second.err, second.err
+    assert "its savepoint cannot be restored" in run_status.notes_of(cli.data), second.err
     assert second.out.startswith("step 7\n"), second.err
     assert results(second.out) == run_plainly(cli)

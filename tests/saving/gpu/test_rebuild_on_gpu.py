@@ -4,6 +4,7 @@ import contextlib
 import signal
 
 import pytest
+import run_status
 from cli import Cli
 from cuda_double import ML_PYTHON
 from doctor_command import attach_gpus
@@ -46,7 +47,7 @@ def test_rebuild_takes_no_more_gpu_memory_than_the_training():
         (cli.work / "train.py").write_text(SCRIPT)
         first = cli("run", "train.py", "--resume", rc=-signal.SIGKILL, timeout=scaled(400))
         second = cli("run", "train.py", "--resume", timeout=scaled(400))
-    assert "The savepoint lacks count._lock._semlock" in second.err, second.err
+        assert "The savepoint lacks count._lock._semlock" in run_status.notes_of(cli.data), second.err
     assert read_line(second, "result") == "3.0 7.0 6"
     assert read_line(second, "loop at") == read_line(second, "set-up at")
     assert int(read_line(second, "peak")) <= int(read_line(first, "peak"))

@@ -74,7 +74,7 @@ def measure(layers, rounds):
 
         def rebuild():
             done = cli("run", "--resume", "train.py", rc=-signal.SIGKILL, timeout=DEADLINE_S)
-            assert "The savepoint lacks" in done.err, done.err
+            assert "The set-up ran again" in done.err, done.err
             return done.out
 
         times = [(time_to_step(run_plainly), time_to_step(rebuild)) for _ in range(rounds)]

@@ -6,6 +6,7 @@ import signal
 import subprocess
 
 import pytest
+import run_status
 from cli import Cli
 from long_cells import install_cues
 from matrix import PYTHON
@@ -175,7 +176,8 @@ def test_floor_ends_like_plain_python(program):
                 rc=1 if program is RANKS else -signal.SIGKILL)
         force_floor(cli.work)
         second = cli("run", "--resume", "--", *command)
-        assert "cannot continue exactly" in second.err and "step 13\n" not in second.out, second.err
+        assert "cannot continue exactly" in run_status.notes_of(cli.data), second.err
+        assert "step 13\n" not in second.out, second.err
         [line] = [line for line in second.err.splitlines() if "Continuing at" in line]
         assert "The order of samples will differ" in line and "starts again" not in line
         assert "was not loaded" not in line
