@@ -171,6 +171,7 @@ static const struct cli_option options[] = {
     {"user-limit", 0, "LIMIT", "per-user quota, such as 'gpu=2 gpu-hours=40/7d'"},
     {"group-limit", 0, "GROUP: LIMIT;...", "quotas shared by the members of Unix groups"},
     {"lend-gpus", 0, NULL, "share the host's GPUs (default, unless devices are simulated)"},
+    {"gpu-idle-contexts", 0, "N", "idle kernels on each GPU for whose contexts room is left"},
     {"gpu-exclusive", 0, NULL,
      "give each kernel a whole GPU in turn, instead of sharing by memory"},
     {"gpu-ignore-processes", 0, "NAME,...", "programs that may use a GPU without a lease"},

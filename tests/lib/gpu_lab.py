@@ -50,7 +50,8 @@ def get(address, size=4):
 
 
 BROKER_OPTIONS = {"lend_policy", "lend_long", "lend_hold", "user_limit", "group_limit", "gpu_ignore_processes",
-                  "lend_preempt", "gpu_exclusive", "revoke_after", "unleased_timeout", "lend_max_loss",
+                  "lend_preempt", "gpu_exclusive", "gpu_idle_contexts",
+                  "revoke_after", "unleased_timeout", "lend_max_loss",
                   "lend_savepoints"}
 
 

@@ -13,6 +13,7 @@ unit_tests += {
   'tests/scheduling/lease/test_lend.c': shim,
   'tests/scheduling/sched/test_request.c': sched,
   'tests/scheduling/sched/test_sched.c': sched,
+  'tests/scheduling/sched/test_sched_offloading.c': sched,
   'tests/scheduling/sched/test_sched_random.c': sched,
   'tests/scheduling/sched/test_sched_sharing_random.c': sched,
   'tests/scheduling/sched/test_sched_suspension.c': sched,

@@ -275,16 +275,17 @@ static void on_hello(void *arg, const struct err *e, json_t *reply)
 
 static json_t *lend_options(const struct conf *c)
 {
-    return json_pack("{s:I,s:b,s:s,s:s,s:I,s:s,s:s,s:I,s:b,s:I,s:I,s:I,s:b,s:I,s:s,s:s,s:s,s:I}",
-                     "preempt_s", (json_int_t)conf_preempt_s(c), "exclusive", c->gpu_exclusive,
-                     "policy", conf_policy(c), "carbon", c->carbon, "half_life_s",
-                     (json_int_t)c->lend_half_life, "user_limit", c->user_limit, "group_limit",
-                     c->group_limit, "simulated", (json_int_t)c->simulated, "others",
-                     *c->nodes != '\0', "long_s", (json_int_t)c->lend_long, "hold_s",
-                     (json_int_t)c->lend_hold, "page_out", (json_int_t)c->lend_page_out, "gpus",
-                     c->lend_gpus, "checkpoint_timeout_s", (json_int_t)c->gpu_checkpoint_timeout,
-                     "ignore_processes", c->gpu_ignore_processes, "broker", c->broker, "savepoints",
-                     c->lend_savepoints, "max_loss", (json_int_t)c->lend_max_loss);
+    return json_pack(
+        "{s:I,s:b,s:s,s:s,s:I,s:s,s:s,s:I,s:b,s:I,s:I,s:I,s:b,s:I,s:s,s:s,s:s,s:I,s:I}",
+        "preempt_s", (json_int_t)conf_preempt_s(c), "exclusive", c->gpu_exclusive, "policy",
+        conf_policy(c), "carbon", c->carbon, "half_life_s", (json_int_t)c->lend_half_life,
+        "user_limit", c->user_limit, "group_limit", c->group_limit, "simulated",
+        (json_int_t)c->simulated, "others", *c->nodes != '\0', "long_s", (json_int_t)c->lend_long,
+        "hold_s", (json_int_t)c->lend_hold, "page_out", (json_int_t)c->lend_page_out, "gpus",
+        c->lend_gpus, "checkpoint_timeout_s", (json_int_t)c->gpu_checkpoint_timeout,
+        "ignore_processes", c->gpu_ignore_processes, "broker", c->broker, "savepoints",
+        c->lend_savepoints, "max_loss", (json_int_t)c->lend_max_loss, "idle_contexts",
+        (json_int_t)c->gpu_idle_contexts);
 }
 
 /* How the shim starts a background daemon in place of this one (shim/standby.h). */

@@ -1,6 +1,7 @@
 /* A lease's life cycle: applies its client's reports to the scheduler, and frees its resources. */
 #include <assert.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "base/log.h"
@@ -250,10 +251,15 @@ static void describe_tenant(struct lease *lease)
                    .eviction = r->costly ? SCHED_EVICTION_COSTLY : SCHED_EVICTION_CHEAP,
                    .movable = (uint64_t)r->movable & lease->broker->devices,
                    .residue = shared ? (uint32_t)r->residue : 0,
+                   .unmovable = (uint32_t)MAX(r->unmovable, r->residue),
+                   .context = (uint32_t)r->context,
+                   .exit = (enum sched_exit)r->exit,
+                   .offload_us = r->offload_us,
                    .handover_us = r->handover_us},
         .can_checkpoint = !r->costly && !r->residue,
-        .is_offloaded = shared && r->offloaded && r->residue,
-        .kept_share = (uint32_t)r->residue,
+        .is_offloaded = shared && r->offloaded,
+        /* An older shim offloads all that it can. */
+        .kept_share = (uint32_t)(r->kept_share ? r->kept_share : r->residue),
         .home = (uint64_t)r->home & lease->broker->devices,
         .restore_us = r->restore_us,
         .allocated = (uint64_t)r->allocated,

@@ -1,4 +1,4 @@
-/* GPUs by NVIDIA's management library. Known to device.c and footprint/gpu_meter.c only.
+/* GPUs by NVIDIA's management library. Known only to device.c, footprint/gpu_meter.c and gpu/.
  *
  * Any call into the library can block for ever. So each runs in a thread of its own, and whoever
  * asks waits for all of them together DEVICE_WAIT_MS at most, and never twice for the same call.

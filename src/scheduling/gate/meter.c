@@ -413,7 +413,11 @@ void meter_adjust_free(size_t *available, size_t *total)
         if (!client_page->limit)
             answer = MAX(answer, unused);
     }
-    *available = MIN(answer, *total);
+    /* The total shrinks too, because programs such as vLLM take a fraction of it, and then insist
+     * that so much is free. */
+    answer = MIN(answer, *total);
+    *available = answer - MIN(answer, client_page->room);
+    *total -= MIN(*total, client_page->room);
 }
 
 void *meter_primary_context(int device)

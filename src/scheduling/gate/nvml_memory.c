@@ -22,7 +22,7 @@ static bool is_limited(void *device)
 {
     char leased[GATE_TEXT_MAX], uuid[GATE_UUID_MAX];
     const char *setting;
-    return client_page->limit && client_devices(&setting, leased) &&
+    return (client_page->limit || client_page->room) && client_devices(&setting, leased) &&
            get_uuid(device, uuid, sizeof uuid) == 0 && strstr(leased, uuid);
 }
 

@@ -172,6 +172,8 @@ struct gate_page {
     atomic_uint park_changes;                /* the shim increments and wakes it afterwards */
     atomic_uint boundary_wait_ms;            /* for a process that is no rank to park */
     _Atomic uint64_t offload_target; /* set by the shim: what `offloaded` is to reach; 0: all */
+
+    _Atomic uint64_t room; /* set by the shim: bytes that memory queries leave for idle contexts */
 };
 
 /* The size of the page's file, which a shim of the previous release insists on. The later fields

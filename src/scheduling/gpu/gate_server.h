@@ -39,6 +39,8 @@ struct gate_process {
     bool is_replaced;   /* it has completed an execve(), which has freed its memory */
     bool has_context, checkpointed;
     uint64_t checkpoint_bytes, restore_bytes; /* on the host; on its first GPU */
+    uint64_t observed_context_bytes;          /* as NVML last showed it; 0: not known */
+    int64_t observed_us, first_observed_us;   /* monotonic: the last and the first attempt */
     uint64_t context_bytes;                   /* as measured by a checkpoint; 0: not known */
     uint64_t granted_bytes;                   /* `allocated` and `credit` of its page together */
     int64_t credited_us;                      /* monotonic; when that last increased */

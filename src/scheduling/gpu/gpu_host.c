@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "base/config/installed.h"
 #include "base/log.h"
+#include "device/nvml.h"
 #include "gate/defaults.h"
 #include "gate/named_gpus.h"
 #include "gate/visible.h"
@@ -338,6 +339,7 @@ void gpu_host_free(struct gpu_host *host)
         checkpointer_free(host->checkpointer);
         IGNORE_RESULT(unlink(host->socket_path)); /* the next shim replaces a stale one */
     }
+    nvml_close(host->nvml);
     free(host->socket_path);
     free(host->library_path);
     free(host->fault);

@@ -15,6 +15,7 @@ struct gpu_host {
     struct list tenants;
     int64_t polled_us; /* monotonic */
     struct handover_cost offload_cost, reload_cost;
+    struct nvml *nvml; /* for the sizes of contexts; NULL until one is measured */
     /* NULL until gpu_host_enable() */
     struct gate_server *server;
     struct checkpointer *checkpointer;

@@ -124,6 +124,7 @@ static void publish_residency(struct gpu_tenant *t)
                               .eviction = is_cheap ? SCHED_EVICTION_CHEAP : SCHED_EVICTION_COSTLY,
                               .unmovable = tenant_unmovable_share(t),
                               .offload_us = MIN(tenant_offload_cost_us(t), LEASE_HANDOVER_MAX_US),
+                              .context = tenant_context_share(t),
                               .movable = tenant_movable_devices(t)};
     tenant.traits.residue = tenant.can_checkpoint ? 0 : tenant.traits.unmovable;
     if (tenant.traits.residue)
@@ -552,6 +553,7 @@ static void reconcile(void *arg)
         remove_process(t, p);
     sample_activity(t, now);
     tenant_review_offloading(t, now);
+    tenant_measure_contexts(t, now);
     tenant_publish_backing(t);
     poll_requests(t);
     tenant_watch_for_stall(t, now);

@@ -7,15 +7,19 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "device/nvml.h"
 #include "gpu/tenant_private.h"
 #include "lease/allowance.h"
 #include "lease/broker_protocol.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 
 #define MIB (1ULL << 20)
 #define UNLIMITED UINT64_MAX
-#define CONTEXT_BYTES_MAX (400 * MIB)        /* assumed until a checkpoint has measured it, */
-#define CONTEXT_FRACTION 16                  /* or this part of a small GPU */
+#define CONTEXT_BYTES_MAX (400 * MIB)           /* assumed until it has been measured, */
+#define CONTEXT_FRACTION 16                     /* or this part of a small GPU */
+#define MEASURE_INTERVAL_US (10 * SCHED_SECOND) /* for a context that is older than this */
+#define ROOM_MAX (SCHED_WHOLE / 8)              /* the most that is left for idle contexts */
 #define MARGIN_FRACTION 32                   /* of the GPU, after the first unexpected shortage */
 #define CREDIT_KEPT_US SCHED_SECOND          /* after it was given, */
 #define CREDIT_KEPT_CROWDED_US (50 * 1000)   /* or if others wait */
@@ -67,7 +71,10 @@ static struct footprint neighbours(const struct gpu_tenant *t, uint64_t device)
     return sum;
 }
 
-static uint64_t context_bytes(const struct gate_process *p)
+/* ---- contexts ---- */
+
+/* Limits use this figure, because they must not change whenever a context grows. */
+static uint64_t nominal_context_bytes(const struct gate_process *p)
 {
     if (p->context_bytes)
         return p->context_bytes;
@@ -76,12 +83,63 @@ static uint64_t context_bytes(const struct gate_process *p)
                      CONTEXT_BYTES_MAX * (uint64_t)__builtin_popcountll(p->devices));
 }
 
+static uint64_t context_bytes(const struct gate_process *p)
+{
+    return p->observed_context_bytes ? p->observed_context_bytes : nominal_context_bytes(p);
+}
+
+/* Returns what the driver lists for the process on all GPUs, or 0, as in most containers. */
+static uint64_t read_listed_bytes(struct gpu_host *host, pid_t pid)
+{
+    struct err e = {0};
+    if (!host->nvml && nvml_open(NULL, &host->nvml, &e) < 0)
+        return 0; /* the nominal size applies */
+    uint64_t bytes = 0;
+    size_t count = nvml_refresh(host->nvml, true);
+    for (size_t i = 0; i < count; i++) {
+        const struct nvml_gpu *gpu = nvml_at(host->nvml, i);
+        for (uint32_t k = 0; k < gpu->nprocesses; k++)
+            if (gpu->processes[k].pid == (uint32_t)pid && gpu->processes[k].bytes != UINT64_MAX)
+                bytes += gpu->processes[k].bytes;
+    }
+    return bytes;
+}
+
+/* A context grows while libraries load their kernels, so a young one is measured more often. */
+static bool is_due_for_measuring(const struct gate_process *p, int64_t now)
+{
+    if (!is_resident(p) || is_offloaded(p) || is_exiting(p) || p->tenant->target)
+        return false;
+    if (p->observed_context_bytes && p->tenant->used_us < p->observed_us)
+        return false;
+    return now - p->observed_us >= MIN(p->observed_us - p->first_observed_us, MEASURE_INTERVAL_US);
+}
+
+void tenant_measure_contexts(struct gpu_tenant *t, int64_t now)
+{
+    /* An open NVML would keep a pool's GPUs from being detached. */
+    if (!residency_is_shared(t->host->lend) || hotplug_pool_broker(t->host->lend))
+        return;
+    foreach_process(p, t)
+    {
+        if (!is_due_for_measuring(p, now))
+            continue;
+        p->observed_us = now;
+        if (!p->first_observed_us)
+            p->first_observed_us = now;
+        uint64_t allocated = read_bytes(&p->page->allocated);
+        uint64_t listed = read_listed_bytes(t->host, p->pid);
+        if (listed > allocated && allocated == p->page->allocated)
+            p->observed_context_bytes = listed - allocated;
+    }
+}
+
 uint64_t gpu_tenant_context_bytes(const struct gpu_tenant *t, uint64_t capacity)
 {
     uint64_t bytes = 0;
     foreach_process(p, t)
     {
-        bytes += p->has_context || needs_gpu(p) ? context_bytes(p) : 0;
+        bytes += p->has_context || needs_gpu(p) ? nominal_context_bytes(p) : 0;
     }
     return bytes ? bytes : min_bytes(capacity / CONTEXT_FRACTION, CONTEXT_BYTES_MAX);
 }
@@ -174,6 +232,16 @@ static uint32_t share_of(const struct gpu_tenant *t, uint64_t bytes)
     return (uint32_t)min_bytes((bytes * SCHED_WHOLE + all - 1) / all, SCHED_WHOLE);
 }
 
+uint32_t tenant_context_share(const struct gpu_tenant *t)
+{
+    uint64_t bytes = 0;
+    foreach_process(p, t)
+    {
+        bytes += p->has_context || needs_gpu(p) ? context_bytes(p) : 0;
+    }
+    return share_of(t, bytes);
+}
+
 /* A margin is only a guess, so it does not take the share beyond the user's limit. */
 uint32_t tenant_needed_share(struct gpu_tenant *t)
 {
@@ -236,6 +304,18 @@ static struct limit find_limit(const struct gpu_tenant *t)
     return limit;
 }
 
+/* Returns the bytes that the process is asked to leave for the contexts of idle kernels. They are
+ * taken to be like its own. */
+static uint64_t find_room(const struct gate_process *p)
+{
+    const struct gpu_tenant *t = p->tenant;
+    bool has_request = loan_granted(t->loan) && loan_devices(t->loan) && !t->elastic;
+    if (has_request || !residency_is_shared(t->host->lend) || p->devices & (p->devices - 1))
+        return 0;
+    uint64_t share = residency_idle_contexts(t->host->lend) * share_of(t, context_bytes(p));
+    return usable(t) * min_bytes(share, ROOM_MAX) / SCHED_WHOLE;
+}
+
 void tenant_publish_limits(struct gpu_tenant *t)
 {
     if (list_empty(&t->processes))
@@ -253,6 +333,7 @@ void tenant_publish_limits(struct gpu_tenant *t)
         uint64_t of_others = excess(allocated, read_bytes(&p->page->allocated));
         p->page->obtainable = excess(most, of_others);
         p->page->limit = limit.cause ? limit.bytes : 0;
+        p->page->room = limit.cause ? 0 : find_room(p);
         p->page->evictable = others.evictable;
         p->page->vacant = excess(vacant, of_others);
         p->page->knows_neighbours = 1;

@@ -95,6 +95,8 @@ bool tenant_offload(struct gpu_tenant *t, int64_t now);
 bool tenant_reload(struct gpu_tenant *t, struct gate_process *p);
 
 /* tenant_memory.c: the processes' credit, and the share of the GPU that backs it */
+void tenant_measure_contexts(struct gpu_tenant *t, int64_t now);
+uint32_t tenant_context_share(const struct gpu_tenant *t);   /* see struct sched_tenant */
 uint64_t tenant_process_bytes(const struct gate_process *p); /* with its contexts */
 /* The share that the resident and the waiting processes need on one GPU; 0 if there are none. */
 uint32_t tenant_needed_share(struct gpu_tenant *t);

@@ -40,6 +40,7 @@ struct lease_report {
     int64_t resizes;             /* changes with either of them */
     int64_t elastic, trimmable, costly, movable, handover_us, allocated, bytes; /* its tenant */
     int64_t restore_us, residue, offloaded;                                     /* likewise */
+    int64_t unmovable, offload_us, kept_share, context, exit;                   /* likewise */
     /* Preemption through savepoints, if the inventory says `suspends`; see suspension.h. */
     int64_t offered, save_us, restart_us, never_stopped;
     int64_t declined;  /* the last `suspend` token that it answered with a failure */
@@ -61,7 +62,7 @@ struct lease_decision {
     int64_t revoked;        /* its GPU processes must be killed */
     int64_t resizes;        /* of the report that it answers */
     int64_t share, resizing, crowded, charge, share_limit, bytes_limit; /* see struct loan_status */
-    int64_t least_share;                                                /* likewise */
+    int64_t least_share, keep_share;                                    /* likewise */
     int64_t suspend; /* a token like `pause`; only after an offer */
 };
 

@@ -271,6 +271,13 @@ void loan_demand_release(struct loan *loan, int64_t wanted_us)
     s->wanted_us = wanted_us;
 }
 
+bool loan_set_keep_share(struct loan *loan, uint32_t share)
+{
+    bool changes = share != loan->private_status.keep_share;
+    loan->private_status.keep_share = share;
+    return changes;
+}
+
 void loan_refuse_release(struct loan *loan)
 {
     loan->private_status.refuses = true;

@@ -41,6 +41,7 @@ void loan_set_least_share(struct loan *loan, uint32_t share);
 void loan_forget_run(struct loan *loan);
 void loan_vacate(struct loan *loan);
 void loan_demand_release(struct loan *loan, int64_t wanted_us); /* 0 withdraws the demand */
+bool loan_set_keep_share(struct loan *loan, uint32_t share);    /* returns whether it has changed */
 void loan_refuse_release(struct loan *loan);
 void loan_set_deadline(struct loan *loan, int64_t revoke_us);
 void loan_set_unconfirmed(struct loan *loan, bool unconfirmed);

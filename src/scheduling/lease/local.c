@@ -217,11 +217,10 @@ void lend_answer_pause(struct lend *l, struct loan *loan, bool paused)
     }
     finish_use(local, loan);
     loan_pause(loan);
-    if (loan->tenant.is_offloaded && loan_devices(loan)) {
-        sched_stays(local->sched, cell);
+    bool stays = loan_idle_devices(loan) & loan_devices(loan);
+    if (stays)
         list_as_idle(local, loan);
-    }
-    sched_paused(local->sched, sys.mono_us(), cell);
+    sched_offloaded(local->sched, sys.mono_us(), cell, stays ? loan_status(loan)->left_share : 0);
 }
 
 static void deliver_event(struct local *local, struct loan *loan, enum loan_event event)
@@ -230,6 +229,7 @@ static void deliver_event(struct local *local, struct loan *loan, enum loan_even
     local->lend->changes++;
     if (event == LOAN_PAUSED && must_release) {
         loan_begin_preemption(loan);
+        loan_set_keep_share(loan, sched_keep_share(local->sched, local_record(loan)->owner));
         event = LOAN_WANTED;
     } else if (event == LOAN_GRANTED || event == LOAN_RESUMED) {
         start_use(local, loan, sys.mono_us());
@@ -656,6 +656,7 @@ static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
 static bool reconfigure(struct lend *l, const struct lend_conf *conf)
 {
     l->conf.hold_us = conf->hold_us;
+    l->conf.idle_contexts = conf->idle_contexts;
     return !(conf->broker && *conf->broker) && local_backend(l)->sched && is_same(&l->conf, conf);
 }
 

@@ -129,7 +129,9 @@ static int64_t pass_demand_on(struct local *local, struct loan *loan, int64_t no
     uint32_t share_limit = sched_share_limit(local->sched, record->owner);
     uint64_t bytes_limit = local_bytes_limit(local, loan);
     bool crowded = demand != SCHED_DEMAND_NONE;
-    if (crowded != s->crowded || bytes_limit != s->bytes_limit)
+    uint32_t keep =
+        s->left & local->lend->leaving ? 0 : sched_keep_share(local->sched, record->owner);
+    if (loan_set_keep_share(loan, keep) || crowded != s->crowded || bytes_limit != s->bytes_limit)
         local_notify(local, loan);
     loan_set_least_share(loan, sched_least_share(local->sched, record->owner));
     loan_set_crowded(loan, crowded);

@@ -148,16 +148,17 @@ json_t *lend_model(struct lend *l)
     for (const struct list *i = local->idle.next; i != &local->idle; i = i->next)
         if (loan_state(local_idle_loan(i)) != LOAN_STOPPED) /* that is listed as paused */
             json_array_append_new(loans, idle_model(l, local_idle_loan(i)));
-    return json_pack(
-        "{s:b,s:s,s:i,s:I,s:b,s:o,s:s,s:I,s:I,s:s,s:s,s:s,s:o,s:o,s:I,s:o}", "suspends",
-        l->suspends, "savepoints", suspension_mode_name(l->conf.savepoints), "max_loss",
-        l->conf.loss_percent, "preempt_s", (json_int_t)(l->conf.quantum_us / SCHED_SECOND),
-        "shared", residency_is_shared(l), "tenants", tenants_model(l), "policy",
-        sched_policy_name(l->conf.policy), "long_s", (json_int_t)(l->conf.long_us / SCHED_SECOND),
-        "half_life_s", (json_int_t)(l->conf.half_life_us / SCHED_SECOND), "user_limit",
-        sched_limit_text(&l->conf.limit, limit), "group_limit", l->conf.groups, "fault",
-        devices_fault(local->devices), "devices", devices, "cores", cores, "memory",
-        (json_int_t)device_memory(), "loans", loans);
+    return json_pack("{s:i,s:b,s:s,s:i,s:I,s:b,s:o,s:s,s:I,s:I,s:s,s:s,s:s,s:o,s:o,s:I,s:o}",
+                     "idle_contexts", l->conf.idle_contexts, "suspends", l->suspends, "savepoints",
+                     suspension_mode_name(l->conf.savepoints), "max_loss", l->conf.loss_percent,
+                     "preempt_s", (json_int_t)(l->conf.quantum_us / SCHED_SECOND), "shared",
+                     residency_is_shared(l), "tenants", tenants_model(l), "policy",
+                     sched_policy_name(l->conf.policy), "long_s",
+                     (json_int_t)(l->conf.long_us / SCHED_SECOND), "half_life_s",
+                     (json_int_t)(l->conf.half_life_us / SCHED_SECOND), "user_limit",
+                     sched_limit_text(&l->conf.limit, limit), "group_limit", l->conf.groups,
+                     "fault", devices_fault(local->devices), "devices", devices, "cores", cores,
+                     "memory", (json_int_t)device_memory(), "loans", loans);
 }
 
 void local_query(struct lend *l, bool history, lend_model_fn done, void *arg)

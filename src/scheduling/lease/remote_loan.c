@@ -55,6 +55,11 @@ static void send_report(struct remote_loan *m)
     report.movable = (int64_t)loan->tenant.traits.movable;
     report.residue = loan->tenant.traits.residue;
     report.offloaded = loan->tenant.is_offloaded;
+    report.unmovable = loan->tenant.traits.unmovable;
+    report.offload_us = loan->tenant.traits.offload_us;
+    report.kept_share = loan->tenant.is_offloaded ? loan->tenant.kept_share : 0;
+    report.context = loan->tenant.traits.context;
+    report.exit = loan->tenant.traits.exit;
     report.restore_us = loan->tenant.restore_us;
     report.handover_us = loan->tenant.traits.handover_us;
     describe_suspension(loan_status(loan), &report);
@@ -325,13 +330,14 @@ static void apply_release(struct remote_loan *m)
 void remote_loan_sync(struct remote_loan *m)
 {
     struct loan *loan = m->loan;
+    bool asks_anew = is_current(m) && loan_set_keep_share(loan, (uint32_t)m->decision.keep_share);
     if (is_current(m))
         apply_answer(m);
     if (is_current(m))
         apply_pause(m);
     if (is_current(m))
         apply_suspension(m);
-    if (is_current(m) && apply_share(m))
+    if (is_current(m) && (apply_share(m) || asks_anew))
         loan->tell(loan->arg, LOAN_WANTED);
     bool settled = is_current(m) || !m->remote->ready;
     if (settled)

@@ -41,6 +41,11 @@ bool residency_is_shared(const struct lend *l)
     return lend_gpus(l) && !l->conf.exclusive && !lend_simulates(l);
 }
 
+unsigned residency_idle_contexts(const struct lend *l)
+{
+    return l->conf.idle_contexts;
+}
+
 void residency_resize(struct lend *l, struct loan *loan, uint32_t share)
 {
     assert(loan_state(loan) == LOAN_HAS && loan->need.devices == 1);

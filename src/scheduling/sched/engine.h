@@ -70,6 +70,11 @@ static inline bool cell_is_leaving(const struct cell *c)
     return c->state == CELL_PAUSING || c->suspending;
 }
 
+static inline uint32_t cell_wanted_share(const struct cell *c)
+{
+    return c->wanted_share ? c->wanted_share : c->need.share;
+}
+
 /* sched.c */
 void engine_account(struct sched *s, int64_t now); /* before anything changes */
 void engine_tell(struct sched *s, enum sched_act act, enum sched_how how, uint32_t cell);
@@ -101,21 +106,27 @@ uint64_t residents_avoided(const struct sched *s, const struct cell *c, const st
 void residents_split_time(struct sched *s, uint32_t node, uint64_t devices, struct cell *gone);
 
 /* residues.c */
-bool residues_is_paused(const struct kernel *k); /* what it has `left` cannot be taken */
-/* Returns the share of the device that paused cells keep. `except` may be NULL. */
+/* Returns whether the kernel, once idle, could be neither swapped out nor restarted. */
+bool residues_cannot_leave(const struct kernel *k);
+bool residues_is_paused(const struct kernel *k); /* and its residue cannot be taken */
+/* Returns the sum of the paused cells' residues on the device. `except` may be NULL. */
 uint32_t residues_of_paused(struct node *n, uint64_t device, const struct kernel *except);
+/* Returns whether each of those cells could return while running cells hold the share `held`. */
+bool residues_can_return(struct node *n, uint64_t device, uint32_t held);
+/* Returns the devices to which a run could not return if this request left its context there. */
+uint64_t residues_closed_devices(const struct sched *s, const struct cell *c);
 /* Returns whether the running cell's residue, if any, allows a pause for the planner's requester.
  */
 bool residues_allow_pause(const struct sched *s, const struct cell *c);
-/* Charges a cell that returns after an offloading, as a suspended run is charged. */
-void residues_charge_absence(const struct sched *s, int64_t now, struct cell *c);
 
 /* planner.c. Between the two calls, memory that is promised to requests does not count as free. */
 void planner_begin(struct sched *s, int64_t now);
 void planner_end(struct sched *s);
 /* Whether `deadline` has passed. If not, the planner runs again at that time. */
 bool planner_reached(struct sched *s, int64_t now, int64_t deadline);
-void planner_demand_release(struct sched *s, struct kernel *k);
+void planner_demand_release(struct sched *s, struct kernel *k, uint32_t keep_share);
+/* Returns whether the cell is a long run that has been paused or suspended, and waits to return. */
+bool planner_awaits_return(const struct sched *s, int64_t now, const struct cell *c);
 /* Returns the devices of the node that could serve the request. */
 uint64_t planner_candidates(const struct sched *s, const struct cell *c, const struct node *n);
 
@@ -128,7 +139,8 @@ enum method turns_method(const struct sched *s, int64_t now, const struct cell *
 int64_t turns_cost(const struct sched *s, const struct cell *c, enum method method);
 /* Charges a hand-over to a run that has had `served` microseconds of service. */
 void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, int64_t loss_us);
-int64_t turns_credit_limit(const struct sched *s); /* the most that a run can have earned */
+/* Charges the overhead of its absence to an offloaded cell that has just been given its devices. */
+void turns_charge_offloading(const struct sched *s, struct cell *c);
 bool turns_apply(const struct sched *s, const struct cell *c); /* whether its turn ever ends */
 int64_t turns_length(const struct sched *s, int64_t now, const struct cell *c); /* a whole turn */
 /* Returns from when the running cell can be preempted, if a policy asks for that. */
@@ -138,13 +150,10 @@ int64_t turns_yields_at(const struct sched *s, int64_t now, const struct cell *r
                         const struct cell *c);
 
 /* suspension.c */
-/* A run is charged for all of its absence, unless it has waited for the turn of another long cell.
- * That hand-over is taken as this many times its offer, or as one quantum. */
+/* A run is charged for its absence, up to this many times its offer, or one quantum. */
 #define SUSPENSION_CHARGE_FACTOR 2
 /* Pauses or suspends the running cell, as turns_method() says. */
 void suspension_preempt(struct sched *s, int64_t now, struct cell *c, bool needs_memory);
-/* Notes that `c` stops running, so that absent runs do not pay for the turn of a long cell. */
-void suspension_note_turn(struct sched *s, int64_t now, const struct cell *c);
 void suspension_attach(struct sched *s, struct cell *c); /* a new cell inherits an absent run */
 void suspension_detach(struct sched *s, int64_t now, const struct cell *c); /* before it ends */
 /* Ends the absence and charges it, if the cell runs and its kernel has made an offer. */
@@ -178,8 +187,8 @@ void headroom_keep(struct sched *s, int64_t now);
 /* Which tenants a plan may count on. Each level includes those before. */
 enum horizon {
     HORIZON_NOW,     /* those that can be evicted or paused now */
-    HORIZON_SHORT,   /* for a suspended run: the short cells that it has stepped aside for */
-    HORIZON_SOON,    /* running cells that can be paused when their turn is over */
+    HORIZON_SHORT,   /* for a preempted run: the short cells that it has given way to */
+    HORIZON_SOON,    /* running cells that can be paused after their turn, and spared contexts */
     HORIZON_FINITE,  /* running cells that cannot, but will finish */
     HORIZON_REFUSED, /* idle tenants that have refused to leave */
     HORIZON_NEVER
@@ -187,15 +196,17 @@ enum horizon {
 
 struct victim {
     struct kernel *kernel;
-    struct cell *cell; /* NULL: it is idle */
-    uint32_t share;
+    struct cell *cell;   /* NULL: it is idle */
+    uint32_t share;      /* that it frees */
+    bool is_divisible;   /* it offloads that share, and could offload less */
     uint32_t seniority;  /* how many of the node's tenants have been idle for longer */
     uint32_t preference; /* the lowest goes first */
     double price;        /* and among equals the lowest of this */
     enum horizon horizon;
 };
 
-/* Every tenant has at least one thousandth. */
+/* A tenant that can be offloaded appears twice: with its movable and its unmovable part. Every item
+ * has at least one thousandth. */
 struct victims {
     struct victim items[SCHED_WHOLE];
     uint32_t count;
@@ -207,6 +218,8 @@ struct victims {
 /* Chooses tenants of the device that together free `missing` thousandths. False: impossible. */
 bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, struct node *n,
                     unsigned device, uint32_t missing, enum horizon horizon, struct victims *ret);
+/* Returns the part of a tenant's `share` that no earlier request of this pass has asked for. */
+uint32_t victims_unclaimed(const struct sched *s, const struct kernel *k, uint32_t share);
 /* For an idle kernel: whether its return would keep its user waiting, and is likely; */
 bool victims_is_spared(int64_t now, const struct kernel *k);
 /* and the expected cost for each thousandth that it frees, or 0 without a restore time. */

@@ -15,7 +15,7 @@ static int64_t time_to_leave(const struct sched *s, const struct cell *c, enum m
         return kernel_of(s, c)->offer.save_us;
     int64_t both_ways = turns_cost(s, c, METHOD_PAUSE);
     int64_t restore = kernel_of(s, c)->restore_us;
-    return restore ? MAX(both_ways - restore, 0) : both_ways / 2;
+    return restore && restore < both_ways ? both_ways - restore : both_ways / 2;
 }
 
 /* Returns when `c` will have released its resources for the requester, or SCHED_EVER. */
@@ -51,7 +51,7 @@ static bool fits_at(const struct sched *s, const struct cell *requester, struct 
         for (uint64_t rest = c->devices; rest; rest &= rest - 1)
             taken[__builtin_ctzll(rest)] += c->need.share;
     }
-    uint32_t share = MAX(requester->need.share, requester->wanted_share);
+    uint32_t share = cell_wanted_share(requester);
     uint32_t devices = 0;
     for (uint64_t rest = planner_candidates(s, requester, n); rest; rest &= rest - 1)
         devices += taken[__builtin_ctzll(rest)] + share <= SCHED_WHOLE;
@@ -73,16 +73,18 @@ static int64_t start_on_node(const struct sched *s, const struct cell *requester
     return SCHED_EVER;
 }
 
-int64_t sched_expected_start(const struct sched *s, uint32_t cell)
+int64_t sched_expected_start(struct sched *s, uint32_t cell)
 {
     const struct cell *c = cell_at(s, cell);
     int64_t earliest = SCHED_EVER;
     /* A preempted run nearly always continues because the cells that displaced it have ended. */
     if (c->run.had_turn || sched_limited(s, cell))
         return SCHED_EVER;
+    s->planner.requester = c->need.devices ? c : NULL; /* the cost of a pause depends on it */
     for (uint32_t i = 0; i < s->nodes.n; i++) {
         int64_t start = start_on_node(s, c, node_at(s, i));
         earliest = MIN(earliest, start);
     }
+    s->planner.requester = NULL;
     return earliest;
 }

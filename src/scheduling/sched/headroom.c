@@ -28,7 +28,7 @@ static bool is_candidate(const struct sched *s, int64_t now, const struct kernel
 {
     return k->left == device && k->restore_us && k->tenant.eviction == SCHED_EVICTION_CHEAP &&
            k->planned_pass != s->planner.pass && k->left_share <= HEADROOM_MAX &&
-           !victims_is_spared(now, k);
+           !k->tenant.unmovable && !victims_is_spared(now, k);
 }
 
 static struct kernel *choose_victim(const struct sched *s, int64_t now, struct node *n,
@@ -61,7 +61,7 @@ static void keep_on_device(struct sched *s, int64_t now, struct node *n, unsigne
     struct kernel *k = choose_victim(s, now, n, device);
     if (k && planner_reached(s, now, n->short_since[index] + SHORTAGE_US) &&
         planner_reached(s, now, k->idle_since + IDLE_US))
-        planner_demand_release(s, k);
+        planner_demand_release(s, k, 0);
 }
 
 void headroom_keep(struct sched *s, int64_t now)

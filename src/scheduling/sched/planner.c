@@ -24,7 +24,7 @@ struct ranked {
     enum urgency urgency;
     int64_t key;     /* within an urgency */
     size_t position; /* breaks ties */
-    bool is_due;     /* it continues a suspended run, and `key` is its cutoff, which has passed */
+    bool is_due;     /* it awaits its return, and `key` is its cutoff, which has passed */
 };
 
 /* The devices of one node that a request is to get. */
@@ -46,11 +46,6 @@ bool planner_reached(struct sched *s, int64_t now, int64_t deadline)
 static bool is_growing(const struct cell *c)
 {
     return !list_empty(&c->growing);
-}
-
-static uint32_t wanted_share(const struct cell *c)
-{
-    return is_growing(c) ? c->wanted_share : c->need.share;
 }
 
 /* The devices that the kernel occupies now. */
@@ -86,7 +81,7 @@ uint64_t planner_candidates(const struct sched *s, const struct cell *c, const s
     const struct kernel *k = kernel_of(s, c);
     uint64_t all = n->size.devices == SCHED_DEVICES ? ~0ULL : (1ULL << n->size.devices) - 1;
     uint64_t permitted = all & ~n->withheld & users_devices(&s->users, k->user);
-    permitted &= ~residents_avoided(s, c, n);
+    permitted &= ~(residents_avoided(s, c, n) | residues_closed_devices(s, c));
     uint64_t required = required_devices(s, c);
     if (required && n->number != k->node)
         return 0;
@@ -181,7 +176,7 @@ static uint32_t missing_share(const struct sched *s, const struct cell *c, const
     uint32_t has = own_share(s, c, n, device) + n->left[device] + n->surplus[device];
     if (horizon != HORIZON_NOW)
         has += n->deferred[device];
-    return wanted_share(c) > has ? wanted_share(c) - has : 0;
+    return cell_wanted_share(c) > has ? cell_wanted_share(c) - has : 0;
 }
 
 /* A resident kernel moves only once it has waited for as long as the move would take. */
@@ -286,10 +281,11 @@ static struct plan find_plan(struct sched *s, int64_t now, const struct cell *c,
 
 /* ---- carrying a plan out ---- */
 
-void planner_demand_release(struct sched *s, struct kernel *k)
+void planner_demand_release(struct sched *s, struct kernel *k, uint32_t keep_share)
 {
     bool is_new = k->evicted_pass < s->planner.pass - 1;
     k->evicted_pass = s->planner.pass;
+    k->keep_share = keep_share;
     if (is_new)
         s->act(s->arg, &(struct sched_action){.act = SCHED_EVICT,
                                               .cell = SCHED_NONE,
@@ -298,21 +294,37 @@ void planner_demand_release(struct sched *s, struct kernel *k)
                                               .devices = k->left});
 }
 
+/* Tells the victim to free its share, in addition to what earlier requests have asked of it. */
+static void ask_victim(struct sched *s, int64_t now, const struct victim *v)
+{
+    struct kernel *k = v->kernel;
+    uint32_t held = victims_unclaimed(s, k, v->cell ? v->cell->need.share : k->left_share);
+    assert(v->share <= held);
+    if (!v->cell)
+        planner_demand_release(s, k, held - v->share);
+    else if (!cell_is_leaving(v->cell))
+        suspension_preempt(s, now, v->cell, false);
+    k->keep_share = held - v->share;
+    k->asked_pass = s->planner.pass;
+}
+
 /* Its memory counts as coming free on all of its devices. Beyond HORIZON_NOW a running cell is only
  * reserved, or it would lose time and credit while the request still waits for other cells. */
 static void take_victim(struct sched *s, int64_t now, struct node *n, const struct victim *v,
                         enum horizon horizon)
 {
-    bool runs = v->cell && !cell_is_leaving(v->cell);
-    uint16_t *freed = runs && horizon != HORIZON_NOW ? n->deferred : n->surplus;
+    bool is_deferred = false;
+    if (v->cell)
+        is_deferred = (cell_is_leaving(v->cell) ? v->horizon : horizon) != HORIZON_NOW;
+    uint16_t *freed = is_deferred ? n->deferred : n->surplus;
     uint64_t devices = v->cell ? v->cell->devices : v->kernel->left;
     for (; devices; devices &= devices - 1)
         freed[__builtin_ctzll(devices)] += (uint16_t)v->share;
     v->kernel->planned_pass = s->planner.pass;
-    if (!v->cell)
-        planner_demand_release(s, v->kernel);
-    else if (runs && horizon == HORIZON_NOW)
-        suspension_preempt(s, now, v->cell, false);
+    if (is_deferred)
+        v->kernel->asked_pass = 0;
+    else
+        ask_victim(s, now, v);
 }
 
 /* Memory that is coming free is promised first, so that the free part can serve others now. */
@@ -320,7 +332,7 @@ static void promise(struct sched *s, const struct cell *c, struct node *n, unsig
                     enum horizon horizon)
 {
     uint32_t own = own_share(s, c, n, device);
-    uint32_t lacking = wanted_share(c) > own ? wanted_share(c) - own : 0;
+    uint32_t lacking = cell_wanted_share(c) > own ? cell_wanted_share(c) - own : 0;
     uint32_t later = horizon == HORIZON_NOW ? 0 : MIN(lacking, n->deferred[device]);
     n->deferred[device] -= (uint16_t)later;
     lacking -= later;
@@ -343,7 +355,8 @@ static bool clear_device(struct sched *s, int64_t now, const struct cell *c, str
     if (!victims_choose(s, now, c, n, device, missing_share(s, c, n, device, horizon), horizon,
                         &victims))
         return false; /* the victims on another device of the plan were needed here too */
-    bool trimming_may_help = victims.cost && victims.trimmable && wanted_share(c) < SCHED_WHOLE;
+    bool trimming_may_help =
+        victims.cost && victims.trimmable && cell_wanted_share(c) < SCHED_WHOLE;
     if (trimming_may_help && !planner_reached(s, now, c->waiting_since + SCHED_TRIM_US))
         return false;
     for (uint32_t i = 0; i < victims.count; i++)
@@ -369,7 +382,7 @@ static void carry_out(struct sched *s, int64_t now, struct cell *c, struct plan 
     if (moves && is_growing(c))
         engine_pause(s, now, c->number);
     else if (moves)
-        planner_demand_release(s, k);
+        planner_demand_release(s, k, 0);
 }
 
 /* Only tenants that have refused to leave stand between the request and its devices. */
@@ -384,7 +397,7 @@ static void blame_refusals(struct sched *s, int64_t now, const struct cell *c, s
             continue;
         for (uint32_t i = 0; i < victims.count; i++)
             if (victims.items[i].horizon == HORIZON_REFUSED)
-                planner_demand_release(s, victims.items[i].kernel);
+                ask_victim(s, now, &victims.items[i]);
     }
 }
 
@@ -407,7 +420,7 @@ static void give_way(struct sched *s, int64_t now, struct cell *c)
 static bool is_deadlocked(const struct sched *s, const struct cell *c)
 {
     struct node *n = node_at(s, c->node);
-    uint32_t held = c->need.share + residues_of_paused(n, c->devices, NULL);
+    uint32_t held = c->need.share;
     uint32_t least_growth = c->wanted_share - c->need.share;
     list_foreach(it, &n->cells)
     {
@@ -419,6 +432,9 @@ static bool is_deadlocked(const struct sched *s, const struct cell *c)
         held += other->need.share;
         least_growth = MIN(least_growth, other->wanted_share - other->need.share);
     }
+    /* A paused cell that can return will step aside or end, and so free its residue. */
+    if (!residues_can_return(n, c->devices, held))
+        held += residues_of_paused(n, c->devices, NULL);
     return held + least_growth > SCHED_WHOLE;
 }
 
@@ -465,9 +481,18 @@ static bool has_had_turn(const struct sched *s, const struct cell *c)
     return c->run.had_turn || c->served >= s->conf.quantum_us;
 }
 
-static bool awaits_return(const struct sched *s, int64_t now, const struct cell *c)
+bool planner_awaits_return(const struct sched *s, int64_t now, const struct cell *c)
 {
-    return has_had_turn(s, c) && suspension_is_returning(s, now, c);
+    bool is_offloaded = c->state == CELL_PAUSED && c->kept;
+    return has_had_turn(s, c) && (is_offloaded || suspension_is_returning(s, now, c));
+}
+
+/* Returns the time until which new cells go before a run that awaits its return. */
+static int64_t return_cutoff(const struct sched *s, const struct cell *c)
+{
+    if (c->state == CELL_PAUSED)
+        return c->waiting_since + s->conf.quantum_us;
+    return suspension_cutoff(s, c);
 }
 
 /* A starving request is promised the memory of running cells too, so that none overtakes it. */
@@ -482,7 +507,7 @@ static enum horizon starvation_horizon(struct sched *s, int64_t now, const struc
         has_had_turn(s, c) ? STARVATION_QUANTA * turns_length(s, now, c) : s->conf.quantum_us;
     if (planner_reached(s, now, c->waiting_since + patience))
         return HORIZON_SOON;
-    if (awaits_return(s, now, c) && planner_reached(s, now, suspension_cutoff(s, c)))
+    if (planner_awaits_return(s, now, c) && planner_reached(s, now, return_cutoff(s, c)))
         return HORIZON_SHORT;
     return HORIZON_NOW;
 }
@@ -498,9 +523,9 @@ static struct ranked rank_request(struct sched *s, int64_t now, struct cell *c, 
         r.key = INT64_MIN;
     } else if (horizon == HORIZON_SHORT) {
         r.urgency = URGENCY_STARVING;
-        r.key = suspension_cutoff(s, c);
+        r.key = return_cutoff(s, c);
         r.is_due = true;
-    } else if (c->claim && !awaits_return(s, now, c)) {
+    } else if (c->claim && !planner_awaits_return(s, now, c)) {
         r.urgency = URGENCY_CLAIMED;
         r.key = c->waiting_since;
     } else if (horizon != HORIZON_NOW) {
@@ -546,8 +571,8 @@ static void admit_before_due_runs(struct ranked *order, size_t count)
         struct ranked *r = &order[i];
         if (r->urgency == URGENCY_CLAIMED || r->is_due)
             continue;
-        if (r->urgency == URGENCY_PAUSED && r->cell->state == CELL_WAITS)
-            continue; /* a suspended run that is not due yet */
+        if (r->urgency == URGENCY_PAUSED && (r->cell->state == CELL_WAITS || r->cell->kept))
+            continue; /* a suspended or offloaded run that is not due yet */
         if (is_growing(r->cell)) {
             r->urgency = URGENCY_STARVING;
             r->key = MIN(r->cell->submitted, earliest);
@@ -607,7 +632,7 @@ static bool serve(struct sched *s, int64_t now, struct cell *c, bool may_plan)
     s->planner.has_marks = true;
     enum horizon furthest = starvation_horizon(s, now, c);
     for (enum horizon horizon = HORIZON_NOW; horizon <= furthest; horizon++) {
-        if (horizon == HORIZON_SHORT && !awaits_return(s, now, c))
+        if (horizon == HORIZON_SHORT && !planner_awaits_return(s, now, c))
             continue;
         struct plan plan = find_plan(s, now, c, horizon);
         if (plan.node) {

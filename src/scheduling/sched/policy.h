@@ -26,9 +26,6 @@ struct sched_absence {
     int64_t began;      /* when it was told to suspend */
     int64_t productive; /* its service until then */
     int64_t expires_at; /* the service at which it no longer counts as restoring */
-    /* the turns of long cells that ended while it waited: their devices, and the last end */
-    uint64_t turn_devices;
-    int64_t turn_ended_at;
     /* what it had */
     uint32_t node, share;
     uint64_t devices;
@@ -64,6 +61,7 @@ struct cell {
     uint32_t claim_node;
     /* preemption */
     struct sched_run run;
+    uint32_t kept;              /* what its latest pause has left on each device at first */
     bool suspending;            /* it has been told to suspend, and is still in CELL_RUNS */
     int64_t preempted_at;       /* when it was last told to pause or suspend */
     struct sched_need expected; /* its part of the node's `coming` while it leaves */
@@ -87,6 +85,8 @@ struct kernel {
     struct sched_tenant tenant;
     uint64_t evicted_pass; /* the planner's last pass that demanded `left` */
     uint64_t planned_pass; /* the last one that made it a victim or promised it memory */
+    uint64_t asked_pass;   /* the last one that asked it for memory, and may ask for more */
+    uint32_t keep_share;   /* see sched_keep_share() */
     int64_t restore_us;    /* see sched_set_restore_time() */
     bool swapped;          /* it has given up `left_share`, and has not been back */
     /* see suspension.h */
@@ -119,10 +119,11 @@ struct node {
     /* During a pass of the planner, in thousandths: taken from `left` for waiting requests, and
      * coming free but not promised yet. */
     uint16_t promised[SCHED_DEVICES], surplus[SCHED_DEVICES];
-    uint16_t deferred[SCHED_DEVICES];   /* like `surplus`, of cells that keep running for now */
-    uint64_t avoided;                   /* see sched_avoid() */
-    int64_t short_since[SCHED_DEVICES]; /* it has lacked headroom since then; 0: it does not */
-    int64_t cutoff[SCHED_DEVICES];      /* cells that arrive until then go before suspended runs */
+    uint16_t deferred[SCHED_DEVICES];    /* like `surplus`, of cells that keep running for now */
+    uint64_t avoided;                    /* see sched_avoid() */
+    int64_t short_since[SCHED_DEVICES];  /* it has lacked headroom since then; 0: it does not */
+    int64_t vacant_since[SCHED_DEVICES]; /* it has had no cell since then; SCHED_EVER: it has */
+    int64_t cutoff[SCHED_DEVICES];       /* cells that arrive until then go before suspended runs */
 };
 
 enum policy_param {

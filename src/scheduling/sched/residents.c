@@ -1,5 +1,6 @@
 /* The accounts of shared devices: idle tenants, shares that change, and the split of time. */
 #include <assert.h>
+#include <string.h>
 #include <sys/param.h>
 
 #include "sched/engine.h"
@@ -122,6 +123,7 @@ static void split_device(struct sched *s, struct node *n, uint64_t device)
         else if (c->devices & device)
             time -= c->need.share;
     }
+    n->vacant_since[__builtin_ctzll(device)] = count || time < SCHED_WHOLE ? SCHED_EVER : s->last;
     list_foreach(it, &n->cells)
     {
         struct cell *c = container_of(it, struct cell, on_node);
@@ -227,11 +229,9 @@ void sched_describe(struct sched *s, int64_t now, uint32_t kernel, const struct 
 {
     struct kernel *k = s->kernels.items[kernel];
     struct sched_tenant before = k->tenant;
+    assert(t->residue <= t->unmovable);
     k->tenant = *t;
-    if (before.elastic == t->elastic && before.trimmable == t->trimmable &&
-        before.holds == t->holds && before.never_stopped == t->never_stopped &&
-        before.eviction == t->eviction && before.movable == t->movable &&
-        before.handover_us == t->handover_us && before.residue == t->residue)
+    if (!memcmp(&before, t, sizeof *t))
         return;
     engine_account(s, now);
     if (before.elastic != t->elastic && k->node != SCHED_NONE)
@@ -244,6 +244,11 @@ void sched_set_restore_time(struct sched *s, uint32_t kernel, int64_t us)
     struct kernel *k = s->kernels.items[kernel];
     k->restore_us = us;
     s->planner.knows_costs |= us != 0;
+}
+
+uint32_t sched_keep_share(const struct sched *s, uint32_t kernel)
+{
+    return ((const struct kernel *)s->kernels.items[kernel])->keep_share;
 }
 
 enum sched_demand sched_demand(const struct sched *s, uint32_t kernel)

@@ -1,12 +1,24 @@
-/* Decides whether a cell with a residue (sharing.h) may be paused, and what that costs it.
+/* Ensures that a run which gives way can return.
  *
- * Nobody can take the residue of a paused cell, because its process must run again before it can
- * save and end. So such a pause is allowed only if the request fits beside all residues, and if
- * every cell that is paused already can still return. Otherwise the cell is suspended, or runs on.
+ * Nobody can take the residue (sharing.h) of a paused cell, because its process must run again
+ * before it can save and end. So such a pause is allowed only if the request fits beside all
+ * residues, and if every cell that is paused already can still return. Otherwise the cell is
+ * suspended, or runs on.
+ *
+ * Nor can anybody take the context of a kernel that cannot leave. Such a kernel is admitted to a
+ * device only if every run there fits beside all those contexts.
  */
 #include <sys/param.h>
 
 #include "sched/engine.h"
+
+bool residues_cannot_leave(const struct kernel *k)
+{
+    const struct sched_tenant *t = &k->tenant;
+    if (t->exit != SCHED_EXIT_NEVER || t->never_stopped) /* a job leaves when it ends */
+        return false;
+    return t->unmovable ? t->residue != 0 : t->eviction != SCHED_EVICTION_CHEAP;
+}
 
 bool residues_is_paused(const struct kernel *k)
 {
@@ -20,9 +32,21 @@ uint32_t residues_of_paused(struct node *n, uint64_t device, const struct kernel
     {
         const struct kernel *k = container_of(it, struct kernel, resident);
         if (k != except && k->left & device && residues_is_paused(k))
-            sum += k->left_share;
+            sum += MIN(k->tenant.residue, k->left_share);
     }
     return sum;
+}
+
+bool residues_can_return(struct node *n, uint64_t device, uint32_t held)
+{
+    list_foreach(it, &n->residents)
+    {
+        const struct kernel *k = container_of(it, struct kernel, resident);
+        if (k->left & device && residues_is_paused(k) &&
+            k->cell->need.share + held + residues_of_paused(n, device, k) > SCHED_WHOLE)
+            return false;
+    }
+    return true;
 }
 
 /* Sums the residues of the device's running cells. */
@@ -42,7 +66,7 @@ static uint32_t sum_running(const struct sched *s, struct node *n, uint64_t devi
 static bool request_fits(const struct sched *s, const struct cell *requester, struct node *n,
                          uint64_t device)
 {
-    uint32_t wanted = requester->wanted_share ? requester->wanted_share : requester->need.share;
+    uint32_t wanted = cell_wanted_share(requester);
     uint32_t paused = residues_of_paused(n, device, kernel_of(s, requester));
     return wanted + paused + sum_running(s, n, device, requester) <= SCHED_WHOLE;
 }
@@ -51,24 +75,17 @@ static bool request_fits(const struct sched *s, const struct cell *requester, st
 static bool paused_cells_fit(const struct sched *s, const struct cell *c, struct node *n,
                              uint64_t device)
 {
-    uint32_t all = sum_running(s, n, device, NULL) + residues_of_paused(n, device, NULL);
-    list_foreach(it, &n->residents)
-    {
-        const struct kernel *k = container_of(it, struct kernel, resident);
-        if (k->left & device && residues_is_paused(k) &&
-            k->cell->need.share + all - k->left_share > SCHED_WHOLE)
-            return false;
-    }
+    uint32_t running = sum_running(s, n, device, NULL);
+    uint32_t all = running + residues_of_paused(n, device, NULL);
     list_foreach(it, &n->cells)
     {
         const struct cell *other = container_of(it, struct cell, on_node);
         uint32_t own = kernel_of(s, other)->tenant.residue;
-        uint32_t share = other->wanted_share ? other->wanted_share : other->need.share;
         if (other != c && other->devices & device && other->state == CELL_PAUSING && own &&
-            share + all - own > SCHED_WHOLE)
+            cell_wanted_share(other) + all - own > SCHED_WHOLE)
             return false;
     }
-    return true;
+    return residues_can_return(n, device, running);
 }
 
 bool residues_allow_pause(const struct sched *s, const struct cell *c)
@@ -87,13 +104,45 @@ bool residues_allow_pause(const struct sched *s, const struct cell *c)
     return true;
 }
 
-/* It pays for the short cells that it has waited for, but not for the turn of a long one. */
-void residues_charge_absence(const struct sched *s, int64_t now, struct cell *c)
+/* Returns whether the kernel has a cell that runs on the device, or that is to return to it. */
+static bool has_run_on(const struct kernel *k, uint64_t device)
 {
-    const struct sched_absence *absence = &kernel_of(s, c)->absence;
-    int64_t handover = turns_cost(s, c, METHOD_PAUSE), from = c->preempted_at;
-    if (absence->turn_devices & c->devices)
-        from = MAX(from, absence->turn_ended_at);
-    int64_t away = MIN(now - from, turns_credit_limit(s));
-    turns_charge(s, &c->run, c->served, MAX(handover, away + handover / 2));
+    return k->cell && k->devices & device && (k->cell->state != CELL_WAITS || k->absence.active);
+}
+
+static bool is_closed(const struct sched *s, const struct kernel *newcomer, uint64_t device)
+{
+    uint32_t added = newcomer->tenant.context, contexts = 0, largest = 0;
+    for (uint32_t i = 0; i < s->kernels.n; i++) {
+        const struct kernel *k = s->kernels.items[i];
+        bool runs = has_run_on(k, device);
+        uint32_t own = 0;
+        if (residues_cannot_leave(k) && (runs || k->left & device))
+            own = k->tenant.context;
+        contexts += own;
+        if (runs && k->cell->need.share > own)
+            largest = MAX(largest, k->cell->need.share - own);
+        if (runs && k->tenant.context && !newcomer->devices) /* its own is only a guess so far */
+            added = MIN(added, k->tenant.context);
+    }
+    return largest && largest + contexts + added > SCHED_WHOLE;
+}
+
+uint64_t residues_closed_devices(const struct sched *s, const struct cell *c)
+{
+    const struct kernel *k = kernel_of(s, c);
+    uint64_t closed = 0;
+    if (c->state != CELL_WAITS || k->absence.active || !k->tenant.context ||
+        !residues_cannot_leave(k))
+        return 0;
+    for (uint32_t i = 0; i < node_at(s, k->node)->size.devices; i++)
+        if (is_closed(s, k, 1ULL << i))
+            closed |= 1ULL << i;
+    return closed & ~k->left;
+}
+
+bool sched_would_block(const struct sched *s, uint32_t cell)
+{
+    const struct cell *c = cell_at(s, cell);
+    return residues_closed_devices(s, c) & kernel_of(s, c)->required;
 }

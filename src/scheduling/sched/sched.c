@@ -128,7 +128,6 @@ void engine_start(struct sched *s, uint32_t cell, uint32_t node, uint64_t device
     struct cell *c = cell_at(s, cell);
     struct kernel *k = kernel_of(s, c);
     struct node *n = node_at(s, node);
-    k->swapped = false;
     keep_no_more(s, c);
     if (!devices && k->node == node && !place_part(&c->need))
         devices = k->devices;
@@ -141,8 +140,9 @@ void engine_start(struct sched *s, uint32_t cell, uint32_t node, uint64_t device
     c->turn_began = s->last;
     if (again)
         c->run.away_us = s->last - c->preempted_at;
-    if (again && k->tenant.residue)
-        residues_charge_absence(s, s->last, c);
+    if (again && c->kept)
+        turns_charge_offloading(s, c);
+    k->swapped = false;
     c->claim = 0;
     list_append(&n->cells, &c->on_node);
     s->held += thousandths(&c->need);
@@ -197,9 +197,9 @@ void engine_pause(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
     engine_expect(s, c);
-    suspension_note_turn(s, now, c);
     list_remove(&c->growing);
     c->preempted_at = now;
+    kernel_of(s, c)->keep_share = 0; /* unless the planner raises it */
     s->used -= thousandths(&c->need) - c->idle;
     c->served += now - c->since;
     c->state = CELL_PAUSING;
@@ -351,7 +351,7 @@ static uint64_t barred_devices(const struct sched *s, const struct cell *c)
     if (!c->need.devices)
         return 0;
     return ~users_devices(&s->users, kernel_of(s, c)->user) |
-           residents_avoided(s, c, node_at(s, 0));
+           residents_avoided(s, c, node_at(s, 0)) | residues_closed_devices(s, c);
 }
 
 /* The planner frees devices, but neither cores nor host memory. */
@@ -841,17 +841,20 @@ static void leave_node(struct sched *s, struct cell *c)
 
 void sched_paused(struct sched *s, int64_t now, uint32_t cell)
 {
+    sched_offloaded(s, now, cell, 0);
+}
+
+void sched_offloaded(struct sched *s, int64_t now, uint32_t cell, uint32_t kept)
+{
     struct cell *c = cell_at(s, cell);
     engine_account(s, now);
     leave_node(s, c);
     release(s, kernel_of(s, c), c->node, &c->need, c->devices);
-    if (c->stays) {
-        uint32_t residue = MAX(kernel_of(s, c)->tenant.residue, 1);
-        residents_add(s, kernel_of(s, c), c->devices, MIN(residue, c->need.share));
-        c->stays = false;
-    } else { /* an offloaded cell is charged when it returns */
+    c->kept = MIN(kept, c->need.share);
+    if (c->kept) /* it is charged when it returns */
+        residents_add(s, kernel_of(s, c), c->devices, c->kept);
+    else
         turns_charge(s, &c->run, c->served, turns_cost(s, c, METHOD_PAUSE));
-    }
     c->run.had_turn |= MAX(c->served, c->preempted_at - c->turn_began) >= s->conf.quantum_us;
     c->state = CELL_PAUSED;
     c->node = SCHED_NONE;

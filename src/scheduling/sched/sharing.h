@@ -9,8 +9,11 @@
  * 3. It pauses running cells that the policy allows it to (SCHED_PAUSE, then sched_paused()),
  *    or suspends them (suspension.h).
  *
- * A tenant that is paused by offloading leaves a *residue* on its devices, such as its context. It
- * is suspended instead if the request does not fit beside that.
+ * A tenant that can be offloaded is asked only for what is missing (sched_keep_share()), and is
+ * asked again if another request needs more. Its *unmovable* part, such as its context, stays. An
+ * idle tenant loses that part only to a request that could not fit beside it, longest idle first.
+ * If the driver cannot swap that part out, it is a *residue*, and a running cell is suspended
+ * instead for a request that does not fit beside it.
  *
  * This needs conf.memory_stays or conf.quantum_us. The shares on a device never exceed SCHED_WHOLE.
  */
@@ -29,19 +32,28 @@ enum sched_eviction {
     SCHED_EVICTION_REFUSED /* it is asked again only if nothing else would help */
 };
 
-/* What the scheduler knows of a kernel's processes. All zero: the defaults of sched.h. */
+/* Whether its processes could exit to free their contexts, as of its last idle moment. */
+enum sched_exit {
+    SCHED_EXIT_SLOW,  /* no obstacle is known, but a trial restore comes first */
+    SCHED_EXIT_READY, /* that has passed, so it takes a moment */
+    SCHED_EXIT_NEVER  /* something would be lost, so it would refuse */
+};
+
+/* What the scheduler knows of a kernel's processes. All zero: the defaults of sched.h. It has no
+ * padding, so it can be compared with memcmp(). */
 struct sched_tenant {
     bool elastic;       /* its cells split their device's time equally with other elastic ones */
     bool trimmable;     /* it may hold cached blocks */
     bool holds;         /* its user has asked to keep the devices, so its turn does not end */
     bool never_stopped; /* its processes cannot be stopped, so only the driver can pause it */
     enum sched_eviction eviction;
-    /* The least share that a pause can leave it; 0 if the driver can swap all of it out. If any
-     * share stays, call sched_stays() before sched_paused(). */
+    enum sched_exit exit;
+    /* The least share that a pause can leave it; 0 if the driver can swap all of it out. */
     uint32_t residue;
     /* The least share that offloading can leave it: its contexts and unmovable memory. It can keep
      * any larger share, also where the driver could swap it out. 0: it cannot be offloaded. */
     uint32_t unmovable;
+    uint32_t context;    /* the share of its contexts, also before it has created them */
     int64_t offload_us;  /* to offload all the rest and reload it; a part costs proportionally */
     uint64_t movable;    /* devices of its node that can replace the one that it requires */
     int64_t handover_us; /* to swap its memory out and back in */
@@ -59,6 +71,13 @@ void sched_describe(struct sched *s, int64_t now, uint32_t kernel, const struct 
  * are swapped out. Takes effect with the next decision. */
 void sched_set_restore_time(struct sched *s, uint32_t kernel, int64_t us);
 enum sched_demand sched_demand(const struct sched *s, uint32_t kernel);
+/* Returns the share that may stay of a kernel that is told to pause or to release its devices. Less
+ * than `unmovable` means nothing. Any call may change it, so read it afterwards, not in act(). */
+uint32_t sched_keep_share(const struct sched *s, uint32_t kernel);
+/* Instead of sched_paused(): `kept` thousandths stay on each of the cell's devices. */
+void sched_offloaded(struct sched *s, int64_t now, uint32_t cell, uint32_t kept);
+/* Returns whether the waiting cell is kept off a device because its context could not leave. */
+bool sched_would_block(const struct sched *s, uint32_t cell);
 
 /* Changes the share of a cell that has one device. The answer, now or later, is SCHED_RESIZED,
  * SCHED_REFUSED, or SCHED_PAUSE and then SCHED_RESUME with the new share. Until then the cell keeps

@@ -113,17 +113,6 @@ uint32_t sched_least_share(const struct sched *s, uint32_t kernel)
     return MIN(k->absence.share, sched_share_limit(s, kernel));
 }
 
-void suspension_note_turn(struct sched *s, int64_t now, const struct cell *c)
-{
-    if (c->state != CELL_RUNS || cell_served(c, now) < s->conf.quantum_us)
-        return;
-    for (uint32_t i = 0; i < s->nwaiting; i++) {
-        struct sched_absence *absence = &kernel_of(s, cell_at(s, s->waiting[i]))->absence;
-        absence->turn_devices |= c->devices;
-        absence->turn_ended_at = now;
-    }
-}
-
 void suspension_attach(struct sched *s, struct cell *c)
 {
     struct kernel *k = kernel_of(s, c);
@@ -140,7 +129,6 @@ void suspension_attach(struct sched *s, struct cell *c)
 void suspension_detach(struct sched *s, int64_t now, const struct cell *c)
 {
     struct kernel *k = kernel_of(s, c);
-    suspension_note_turn(s, now, c);
     k->cell = NULL;
     k->absence.active = suspension_is_returning(s, now, c);
     k->absence.run = c->run;
@@ -166,18 +154,12 @@ void sched_forget_run(struct sched *s, int64_t now, uint32_t kernel)
 
 /* ---- running again ---- */
 
-/* Returns the part of its absence that a run pays for. The limit keeps a long absence with another
- * cause, such as a reservation, from barring short cells for hours. */
-static int64_t absence_charge(const struct sched *s, int64_t now, const struct cell *c)
+/* Returns the part of its absence that a run pays for. Its restart overlaps the work of other
+ * cells, so the overhead cannot be measured, and is estimated generously. */
+static int64_t absence_charge(const struct sched *s, const struct cell *c)
 {
-    const struct sched_absence *absence = &kernel_of(s, c)->absence;
     int64_t handover = SUSPENSION_CHARGE_FACTOR * turns_cost(s, c, METHOD_SUSPEND);
-    handover = MAX(handover, s->conf.quantum_us);
-    int64_t from = absence->began;
-    if (!c->devices || c->devices & absence->turn_devices)
-        from = MAX(from, absence->turn_ended_at);
-    int64_t for_short_cells = MIN(now - from, turns_credit_limit(s));
-    return MIN(now - absence->began, MAX(handover, for_short_cells));
+    return MIN(c->run.away_us, MAX(handover, s->conf.quantum_us));
 }
 
 void suspension_settle(struct sched *s, int64_t now, struct cell *c)
@@ -188,7 +170,7 @@ void suspension_settle(struct sched *s, int64_t now, struct cell *c)
     k->absence.active = false;
     c->run.away_us = now - k->absence.began;
     c->turn_began = now;
-    turns_charge(s, &c->run, k->absence.productive, absence_charge(s, now, c));
+    turns_charge(s, &c->run, k->absence.productive, absence_charge(s, c));
     /* Saving and restoring count as service, but earn no credit. */
     c->run.paid_at += MIN(cell_served(c, now), k->absence.expires_at) - k->absence.productive;
 }

@@ -45,6 +45,6 @@ uint32_t sched_least_share(const struct sched *s, uint32_t kernel);
 
 /* Returns when preemption is expected to have freed what a waiting or growing cell needs, or
  * SCHED_EVER if that depends on when other cells end. */
-int64_t sched_expected_start(const struct sched *s, uint32_t cell);
+int64_t sched_expected_start(struct sched *s, uint32_t cell);
 
 #endif

@@ -1,10 +1,10 @@
 /* Decides how and when a running cell gives way. Nothing here acts on a cell.
  *
  * A run earns credit at conf.loss_percent of the time for which it runs, and each hand-over is
- * charged to it. It gives way only while it is not in debt, so it loses at most that share of its
- * time, plus the hand-over that it is still paying for. A run with credit gives way to a new cell
- * almost at once. Runs that have both had a turn alternate only after whole turns, because neither
- * is about to finish.
+ * charged to it, but not the work of the other cells. It gives way only while it is not in debt, so
+ * it loses at most that share of its time, plus the hand-over that it is still paying for. A run
+ * with credit gives way to a new cell almost at once. Runs that have both had a turn alternate only
+ * after whole turns, because neither is about to finish.
  */
 #include <assert.h>
 #include <sys/param.h>
@@ -36,11 +36,6 @@ void turns_charge(const struct sched *s, struct sched_run *run, int64_t served, 
     run->paid_at = spent + time_to_earn(s, loss_us);
 }
 
-int64_t turns_credit_limit(const struct sched *s)
-{
-    return CREDIT_WINDOW_US * loss_percent(s) / 100;
-}
-
 static int64_t out_of_debt_at(const struct sched *s, int64_t now, const struct cell *c)
 {
     if (loss_percent(s) >= 100)
@@ -50,12 +45,37 @@ static int64_t out_of_debt_at(const struct sched *s, int64_t now, const struct c
 
 /* ---- the method ---- */
 
+/* Returns the time to free `share` of the cell's memory and to bring it back. */
+static int64_t pause_cost(const struct sched *s, const struct cell *c, uint32_t share)
+{
+    const struct sched_tenant *t = &kernel_of(s, c)->tenant;
+    if (!t->unmovable || !t->offload_us || share + t->unmovable >= c->need.share)
+        return t->handover_us;
+    return MIN(t->handover_us, t->offload_us * share / (c->need.share - t->unmovable));
+}
+
+/* The overhead is its own copies, and the time for which its device then waited for the other
+ * cells' memory to leave. The limit keeps one kernel that stays from barring all others for long.
+ */
+void turns_charge_offloading(const struct sched *s, struct cell *c)
+{
+    const struct kernel *k = kernel_of(s, c);
+    int64_t vacant_since = node_at(s, c->node)->vacant_since[__builtin_ctzll(c->devices)];
+    int64_t waited = MAX(s->last - MAX(vacant_since, c->waiting_since), 0);
+    uint32_t kept = k->swapped ? 0 : k->left_share;
+    int64_t copies = pause_cost(s, c, c->need.share - MIN(kept, c->need.share));
+    turns_charge(s, &c->run, c->served, copies + MIN(waited, s->conf.quantum_us));
+}
+
 int64_t turns_cost(const struct sched *s, const struct cell *c, enum method method)
 {
     const struct kernel *k = kernel_of(s, c);
     if (method == METHOD_SUSPEND)
         return k->offer.save_us + k->offer.restart_us;
-    return c->need.devices ? k->tenant.handover_us : 0;
+    if (!c->need.devices)
+        return 0;
+    const struct cell *requester = s->planner.requester;
+    return pause_cost(s, c, requester ? cell_wanted_share(requester) : SCHED_WHOLE);
 }
 
 bool turns_can_pause(const struct sched *s, const struct cell *c)

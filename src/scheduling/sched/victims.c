@@ -1,4 +1,10 @@
-/* Chooses the tenants that must leave a device so that a request fits. */
+/* Chooses the tenants that must free memory on a device so that a request fits.
+ *
+ * Offloading costs in proportion to the bytes, so the last such victim frees only what is still
+ * missing. Taking an idle context costs its user a restart or a swap by the driver. The contexts
+ * that fit beside the request are therefore spared, even if that means a wait for running cells,
+ * until the request starves.
+ */
 #include <assert.h>
 #include <string.h>
 #include <sys/param.h>
@@ -19,7 +25,7 @@
 enum preference {
     PREFER_LEAVING, /* a previous pass chose it, and it may be half-way out */
     PREFER_IDLE,
-    PREFER_LARGE,
+    PREFER_LARGE, /* or it is offloaded, and waits to return */
     PREFER_COSTLY,
     PREFER_BLOCKED, /* it waits for more memory itself */
     PREFER_RUNNING,
@@ -44,7 +50,7 @@ static enum horizon later_horizon(const struct sched *s, int64_t now, const stru
     bool can_leave = turns_method(s, now, c, false) != METHOD_NONE;
     if (!can_leave && c->wanted_share) /* it will not finish without more memory */
         return HORIZON_NEVER;
-    if (suspension_is_returning(s, now, requester) && !c->run.had_turn &&
+    if (planner_awaits_return(s, now, requester) && !c->run.had_turn &&
         cell_served(c, now) < turns_length(s, now, requester))
         return HORIZON_SHORT;
     return can_leave && turns_apply(s, c) ? HORIZON_SOON : HORIZON_FINITE;
@@ -107,10 +113,13 @@ static void classify_idle(const struct sched *s, int64_t now, struct victim *v)
 {
     const struct kernel *k = v->kernel;
     v->horizon = HORIZON_NOW;
-    if (k->tenant.eviction == SCHED_EVICTION_REFUSED) {
+    bool would_refuse = !v->is_divisible && residues_cannot_leave(k);
+    if (k->tenant.eviction == SCHED_EVICTION_REFUSED || would_refuse) {
         v->preference = PREFER_LATER;
         v->horizon = HORIZON_REFUSED;
-    } else if (k->tenant.eviction == SCHED_EVICTION_COSTLY) {
+    } else if (v->is_divisible) {
+        v->preference = k->cell && k->cell->state == CELL_PAUSED ? PREFER_LARGE : PREFER_IDLE;
+    } else if (k->tenant.eviction == SCHED_EVICTION_COSTLY || k->tenant.unmovable) {
         v->preference = PREFER_COSTLY;
     } else if (k->evicted_pass == s->planner.pass - 1) {
         v->preference = PREFER_LEAVING;
@@ -132,6 +141,8 @@ static bool goes_after(const struct victim *a, const struct victim *b)
 /* Stable, so that the longest idle or running comes first among equals. */
 static void insert(struct victims *list, const struct victim *v)
 {
+    if (!v->share)
+        return;
     assert(list->count < SCHED_WHOLE);
     uint32_t i = list->count++;
     for (; i > 0; i--) {
@@ -143,48 +154,103 @@ static void insert(struct victims *list, const struct victim *v)
     list->items[i] = *v;
 }
 
-/* A tenant that an earlier request has claimed, or that has a promise itself, is left alone. */
+/* A tenant that an earlier request has reserved, or that has a promise itself, is left alone. */
 static bool is_available(const struct sched *s, const struct cell *requester,
                          const struct kernel *k)
 {
-    return k != kernel_of(s, requester) && k->planned_pass != s->planner.pass;
+    if (k == kernel_of(s, requester))
+        return false;
+    return k->planned_pass != s->planner.pass || k->asked_pass == s->planner.pass;
 }
 
-/* Returns what the running cell would keep if it gave way. */
-static uint32_t kept_share(const struct sched *s, int64_t now, const struct cell *c)
+uint32_t victims_unclaimed(const struct sched *s, const struct kernel *k, uint32_t share)
 {
-    uint32_t residue = MIN(kernel_of(s, c)->tenant.residue, c->need.share);
-    if (!residue || c->suspending)
-        return 0;
-    bool is_paused = c->state == CELL_PAUSING || turns_method(s, now, c, false) == METHOD_PAUSE;
-    return is_paused ? residue : 0;
+    return k->asked_pass == s->planner.pass ? MIN(k->keep_share, share) : share;
 }
 
-static void list_candidates(struct sched *s, int64_t now, const struct cell *requester,
-                            struct node *n, uint64_t device, struct victims *list)
+/* Returns the share that stays of an idle kernel unless its process leaves the device, if that is
+ * little more than its context; otherwise 0. */
+static uint32_t idle_context(const struct sched *s, const struct kernel *k)
 {
+    uint32_t held = victims_unclaimed(s, k, k->left_share);
+    if (k->tenant.unmovable)
+        return MIN(held, k->tenant.unmovable);
+    return k->tenant.eviction != SCHED_EVICTION_CHEAP && held <= k->tenant.context ? held : 0;
+}
+
+/* Returns by how much the device would be overfull if all idle contexts stayed, once the running
+ * cells have given way or, being young, have ended. It is negative if there is room to spare. */
+static int64_t context_excess(const struct sched *s, int64_t now, const struct cell *requester,
+                              struct node *n, uint64_t device)
+{
+    int64_t sum = cell_wanted_share(requester);
+    list_foreach(it, &n->residents)
+    {
+        const struct kernel *k = container_of(it, struct kernel, resident);
+        if (k->left & device && k->cell != requester)
+            sum += idle_context(s, k);
+    }
+    list_foreach(it, &n->cells)
+    {
+        const struct cell *c = container_of(it, struct cell, on_node);
+        const struct sched_tenant *t = &kernel_of(s, c)->tenant;
+        if (!(c->devices & device) || c == requester)
+            continue;
+        if (cell_is_leaving(c) || later_horizon(s, now, requester, c) <= HORIZON_SOON)
+            sum += MIN(MAX(t->unmovable, t->context), c->need.share);
+        else
+            sum += c->need.share;
+    }
+    return sum - SCHED_WHOLE;
+}
+
+static void list_idle(struct sched *s, int64_t now, const struct cell *requester, struct node *n,
+                      uint64_t device, struct victims *list)
+{
+    int64_t excess = context_excess(s, now, requester, n, device);
     uint32_t seniority = 0;
     list_foreach(it, &n->residents)
     {
         struct kernel *k = container_of(it, struct kernel, resident);
-        struct victim v = {.kernel = k, .share = k->left_share, .seniority = seniority++};
-        if (!(k->left & device) || !is_available(s, requester, k) || residues_is_paused(k))
+        struct victim rest = {.kernel = k, .seniority = seniority++}, movable = rest;
+        if (!(k->left & device) || !is_available(s, requester, k))
             continue;
-        classify_idle(s, now, &v);
-        insert(list, &v);
+        uint32_t held = victims_unclaimed(s, k, k->left_share);
+        rest.share = k->tenant.unmovable ? MIN(k->tenant.unmovable, held) : held;
+        movable.share = held - rest.share;
+        movable.is_divisible = true;
+        classify_idle(s, now, &movable);
+        insert(list, &movable);
+        if (residues_is_paused(k))
+            continue;
+        classify_idle(s, now, &rest);
+        if (idle_context(s, k) && rest.horizon == HORIZON_NOW) {
+            rest.horizon = excess > 0 ? HORIZON_NOW : HORIZON_SOON;
+            excess -= rest.share;
+        }
+        insert(list, &rest);
         list->trimmable |= k->tenant.trimmable;
     }
-    list_foreach(it, &n->cells)
-    {
-        struct cell *c = container_of(it, struct cell, on_node);
-        struct victim v = {.kernel = kernel_of(s, c), .cell = c, .share = c->need.share};
-        if (!(c->devices & device) || !is_available(s, requester, v.kernel))
-            continue;
-        classify_running(s, now, requester, &v);
-        v.share -= kept_share(s, now, c);
-        insert(list, &v);
-        list->trimmable |= v.kernel->tenant.trimmable && !c->wanted_share;
+}
+
+static void list_running(struct sched *s, int64_t now, const struct cell *requester, struct cell *c,
+                         struct victims *list)
+{
+    struct kernel *k = kernel_of(s, c);
+    struct victim v = {.kernel = k, .cell = c, .share = victims_unclaimed(s, k, c->need.share)};
+    classify_running(s, now, requester, &v);
+    list->trimmable |= k->tenant.trimmable && !c->wanted_share;
+    bool pauses = c->state == CELL_PAUSING || turns_method(s, now, c, false) == METHOD_PAUSE;
+    if (k->tenant.unmovable && pauses) {
+        struct victim movable = v;
+        v.share = MIN(k->tenant.unmovable, v.share);
+        movable.share -= v.share;
+        movable.is_divisible = true;
+        insert(list, &movable);
+        if (k->tenant.residue && v.horizon != HORIZON_SHORT)
+            return; /* that stays until the cell ends */
     }
+    insert(list, &v);
 }
 
 bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, struct node *n,
@@ -194,7 +260,13 @@ bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, 
     ret->trimmable = false;
     if (!missing)
         return true;
-    list_candidates(s, now, requester, n, 1ULL << device, ret);
+    list_idle(s, now, requester, n, 1ULL << device, ret);
+    list_foreach(it, &n->cells)
+    {
+        struct cell *c = container_of(it, struct cell, on_node);
+        if (c->devices >> device & 1 && is_available(s, requester, kernel_of(s, c)))
+            list_running(s, now, requester, c, ret);
+    }
     uint32_t taken = 0;
     while (ret->freed < missing && taken < ret->count && ret->items[taken].horizon <= horizon)
         ret->freed += ret->items[taken++].share;
@@ -211,5 +283,11 @@ bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, 
         }
     }
     ret->count = taken;
+    while (taken-- > 0) {
+        if (ret->items[taken].is_divisible) {
+            ret->items[taken].share -= ret->freed - missing;
+            ret->freed = missing;
+        }
+    }
     return true;
 }

@@ -6,6 +6,7 @@
 #include <stdint.h>
 /* cmocka needs the four above first */
 #include <cmocka.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "sched/sharing.h"
@@ -41,7 +42,10 @@ struct tenant {
     int64_t arrivals; /* the world's, when its cell was submitted */
     bool offers, restoring;
     uint32_t context; /* what offloading leaves at most; 0: it is swapped out instead */
+    uint32_t kept;    /* what is on the GPU while it is offloaded */
     bool is_offloaded, is_paused;
+    bool is_checkpointable;    /* the driver can take its context too */
+    int64_t paused_at, served; /* the latter counts only the time before its pauses */
 };
 
 struct world {
@@ -55,7 +59,7 @@ struct world {
 
 static struct {
     uint64_t evictions, pauses, moves, trims, refusals, kills, concurrent, suspensions,
-        failed_saves, offloadings;
+        failed_saves, offloadings, partial, asked_again;
 } seen;
 
 #define CHECK(w, condition)                                                    \
@@ -85,7 +89,22 @@ static uint32_t residue(const struct tenant *t)
 
 static uint32_t memory_on_gpu(const struct tenant *t)
 {
-    return t->is_offloaded ? residue(t) : t->memory;
+    return t->is_offloaded ? t->kept : t->memory;
+}
+
+/* Offloads what the scheduler asks for. Returns false if that is more than offloading can free. */
+static bool offload(struct world *w, struct tenant *t)
+{
+    uint32_t keep = sched_keep_share(w->sched, t->kernel);
+    if (!t->context || (keep < residue(t) && t->is_checkpointable))
+        return false;
+    if (keep < residue(t) && t->is_offloaded && t->kept == residue(t))
+        return false;
+    seen.partial += keep > residue(t) && keep < t->memory;
+    seen.asked_again += t->is_paused && keep < t->kept;
+    t->kept = MIN(memory_on_gpu(t), MAX(keep, residue(t)));
+    t->is_offloaded = true;
+    return true;
 }
 
 static struct tenant *tenant_of(struct world *w, uint32_t kernel)
@@ -103,6 +122,42 @@ static void stop_waiting(struct world *w, struct tenant *t)
         CHECK(w, w->now - t->waiting_since <= WAIT_MAX);
 }
 
+/* Returns whether another cell on its GPU waits, and cannot go on while this one stays. */
+static bool is_in_the_way(struct world *w, const struct tenant *t)
+{
+    uint32_t held = t->reserved, largest = 0;
+    for (const struct tenant *other = w->tenants; other < w->tenants + w->count; other++) {
+        if (other == t || !(other->home & t->home))
+            continue;
+        if (other->phase == GROWING || other->phase == PAUSING)
+            return true;
+        if (other->phase == WAITING && other->is_paused && other->resident) {
+            held += residue(other);
+            largest = MAX(largest, sched_share(w->sched, other->cell) - residue(other));
+        }
+    }
+    return held + largest > SCHED_WHOLE;
+}
+
+/* Bounded absence: once an offloaded run has waited for a quantum, a cell that arrives later does
+ * not take its memory, unless the run has to wait for a long cell or a residue anyway. */
+static void check_overtaking(struct world *w, const struct tenant *t)
+{
+    const struct tenant *run = NULL;
+    for (const struct tenant *other = w->tenants; other < w->tenants + w->count; other++) {
+        if (other == t || other->phase == THINKING || other->phase == DONE)
+            continue;
+        if (run || !other->is_paused || !other->resident)
+            return;
+        run = other;
+    }
+    if (!run || !w->preempts || !(run->home & t->home) || w->multi_gpu)
+        return;
+    if (run->served < SCHED_QUANTUM_US || t->waiting_since <= run->paused_at + SCHED_QUANTUM_US)
+        return;
+    CHECK(w, t->reserved + sched_share(w->sched, run->cell) <= SCHED_WHOLE);
+}
+
 static void on_action(void *arg, const struct sched_action *a)
 {
     struct world *w = arg;
@@ -115,6 +170,8 @@ static void on_action(void *arg, const struct sched_action *a)
         stop_waiting(w, t);
         t->home = a->devices;
         t->reserved = sched_share(w->sched, a->cell);
+        if (a->act == SCHED_START && !t->restoring)
+            check_overtaking(w, t);
         t->phase = GRANTED;
         t->is_paused = false;
         t->step_at = w->now;
@@ -123,6 +180,7 @@ static void on_action(void *arg, const struct sched_action *a)
         CHECK(w, t->traits.eviction == SCHED_EVICTION_CHEAP && t->saved_at == NEVER);
         if (t->phase == RUNNING) {
             t->work_left -= w->now - t->since;
+            t->served += w->now - t->since;
             t->waiting_since = w->now;
         }
         t->phase = PAUSING;
@@ -141,6 +199,7 @@ static void on_action(void *arg, const struct sched_action *a)
         }
     } else if (a->act == SCHED_REFUSED) {
         /* no foreign out-of-memory error */
+        CHECK(w, is_in_the_way(w, t));
         CHECK(w, t->traits.eviction != SCHED_EVICTION_CHEAP || t->context);
         t->refused = true;
         t->step_at = w->now;
@@ -151,7 +210,9 @@ static void on_action(void *arg, const struct sched_action *a)
 static void describe(struct world *w, struct tenant *t)
 {
     t->traits.trimmable = t->cached && t->resident && !t->is_offloaded;
-    t->traits.residue = residue(t);
+    t->traits.unmovable = t->traits.context = residue(t);
+    t->traits.residue = t->is_checkpointable ? 0 : residue(t);
+    t->traits.offload_us = copy_time(t);
     if (t->context)
         t->traits.eviction = t->is_offloaded ? SCHED_EVICTION_COSTLY : SCHED_EVICTION_CHEAP;
     t->traits.handover_us = copy_time(t);
@@ -193,7 +254,7 @@ static void submit(struct world *w, struct tenant *t)
         t->traits.movable = 0;
     t->arrivals = ++w->arrivals;
     t->steps_left = 1 + (int)roll(w, 4);
-    t->work = t->steps = t->pauses = t->work_left = 0;
+    t->work = t->steps = t->pauses = t->work_left = t->served = 0;
     enqueue(w, t);
 }
 
@@ -298,15 +359,14 @@ static void advance(struct world *w, struct tenant *t)
         if (t->context)
             describe(w, t);
     } else if (t->phase == PAUSING) {
-        t->is_offloaded = t->context != 0;
+        t->is_offloaded = offload(w, t);
+        t->paused_at = w->now;
         seen.offloadings += t->is_offloaded;
-        if (t->is_offloaded)
-            sched_stays(w->sched, t->cell);
-        else
+        if (!t->is_offloaded)
             t->resident = 0;
         t->phase = WAITING;
         t->is_paused = true;
-        sched_paused(w->sched, w->now, t->cell);
+        sched_offloaded(w->sched, w->now, t->cell, t->is_offloaded ? t->kept : 0);
         describe(w, t);
     } else {
         take_step(w, t);
@@ -340,14 +400,14 @@ static void finish_eviction(struct world *w, struct tenant *t)
     t->evicted_at = NEVER;
     if (t->phase != THINKING && t->phase != WAITING)
         return;
-    if (t->context && !t->is_offloaded) {
-        t->is_offloaded = true;
+    if (t->context && sched_demand(w->sched, t->kernel) != SCHED_DEMAND_RELEASE)
+        return;
+    if (offload(w, t)) {
         shrink(w, t);
         describe(w, t);
         return;
     }
-    if (t->is_paused && t->is_offloaded)
-        return; /* the demand is from before its lease */
+    CHECK(w, !t->is_paused || !t->context || t->is_checkpointable);
     t->resident = 0;
     seen.evictions++;
     sched_left(w->sched, w->now, t->kernel);
@@ -370,7 +430,8 @@ static void follow_demands(struct world *w)
 {
     for (struct tenant *t = w->tenants; t < w->tenants + w->count; t++) {
         enum sched_demand demand = t->phase == DONE ? 0 : sched_demand(w->sched, t->kernel);
-        CHECK(w, demand != SCHED_DEMAND_RELEASE || !t->is_paused);
+        if (demand == SCHED_DEMAND_RELEASE && t->is_paused) /* nobody asks for a residue */
+            CHECK(w, sched_keep_share(w->sched, t->kernel) >= t->traits.residue);
         if (demand == SCHED_DEMAND_RELEASE && t->evicted_at == NEVER)
             t->evicted_at = w->now + copy_time(t);
         if (demand && t->traits.trimmable && t->trimmed_at == NEVER)
@@ -464,6 +525,7 @@ static void set_up(struct world *w)
         if (w->has_offloading && swappable && roll(w, 3)) {
             t->context = 1 + roll(w, roll(w, 2) ? 30 : 250);
             t->traits.movable = 0;
+            t->is_checkpointable = roll(w, 4) == 0;
         }
     }
 }
@@ -487,6 +549,7 @@ static void test_seeded_schedules(void **state)
     assert_true(seen.evictions && seen.pauses && seen.moves && seen.trims);
     assert_true(seen.refusals && seen.kills && seen.concurrent);
     assert_true(seen.suspensions && seen.failed_saves && seen.offloadings);
+    assert_true(seen.partial && seen.asked_again);
 }
 
 int main(void)

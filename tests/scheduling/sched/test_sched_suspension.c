@@ -218,7 +218,7 @@ static void test_the_first_hand_over_is_advanced_and_then_paid_for(void **state)
     assert_int_equal(second->longest_wait, expected - 20 * S);
 }
 
-static void test_a_slow_batch_of_short_cells_is_paid_for_in_full(void **state)
+static void test_a_slow_batch_of_short_cells_is_charged_only_for_its_overhead(void **state)
 {
     (void)state;
     open_lab(settings("interactive"), 1);
@@ -226,7 +226,12 @@ static void test_a_slow_batch_of_short_cells_is_paid_for_in_full(void **state)
     for (int i = 0; i < 20; i++)
         add((struct actor){.need = GPU(900), .length = 5 * S, .think = 120 * S, .next = 600 * S});
     run_until(10 * HOUR);
-    assert_in_range(time_lost(training), HOUR * 8 / 10, HOUR);
+    int64_t work = 0;
+    for (const struct actor *a = training + 1; a <= training + 20; a++)
+        work += a->finished * a->length;
+    assert_true(work > HOUR); /* it is left to fair share */
+    assert_in_range(time_lost(training) - work, 1, HOUR);
+    assert_in_range(time_lost(training), 1, 5 * HOUR);
 }
 
 static void test_growth_is_refused_only_if_no_cell_can_grow(void **state)
@@ -451,7 +456,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_the_first_hand_over_is_advanced_and_then_paid_for),
-        cmocka_unit_test(test_a_slow_batch_of_short_cells_is_paid_for_in_full),
+        cmocka_unit_test(test_a_slow_batch_of_short_cells_is_charged_only_for_its_overhead),
         cmocka_unit_test(test_growth_is_refused_only_if_no_cell_can_grow),
         cmocka_unit_test(test_later_cells_wait_only_for_the_copy_while_credit_lasts),
         cmocka_unit_test(test_the_setting_bounds_the_loss),

@@ -127,6 +127,8 @@
       "maximum duration of %reitos hold; 0: disable holds")                                    \
     X(lend_gpus, "lend-gpus", BOOL, "false", "",                                               \
       "share GPUs between kernels; each gets a lease at its first CUDA use")                   \
+    X(gpu_idle_contexts, "gpu-idle-contexts", INT, "4", "N",                                   \
+      "idle kernels on each GPU for whose CUDA contexts memory queries leave room")            \
     X(gpu_exclusive, "gpu-exclusive", BOOL, "false", "",                                       \
       "give each kernel a whole GPU in turn, instead of sharing it by memory")                 \
     X(gpu_checkpoint_timeout, "gpu-checkpoint-timeout", INT, "120", "SECONDS",                 \
