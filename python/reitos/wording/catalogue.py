@@ -1275,6 +1275,7 @@ TEXTS = {
     "witness-step": "repeated step {number}",
     "witness-step-with-counters": "repeated step {number} ({counters})",
     "witness-stop-error": "the loss is far worse than in the first attempt",
+    "witness-unchecked": "Not verified: the repeated steps match, but the state of {names} could not be checked.",
     "witness-verified": "Verified: {matched}.",
     "witness-without-values": "Not verified: the loop changes no number or array that REITOS can compare.",
     "worker-busy": "{worker} is not waiting for a message",

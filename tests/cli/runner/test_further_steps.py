@@ -19,12 +19,13 @@ import os, sys, time
 from reitos.autosave import service
 from reitos.state.common.timers import timers
 
-def hold(condition, seconds=600):
+def hold(condition, seconds=600, delay=0):
     """Waits for a stop, once for each file `hold` that the test creates."""
     if not condition or not os.path.exists(os.environ["HOLD"]):
         return
     timers.set(further_steps_s=seconds, interrupt_work_min_s=0, interrupt_wait_s=600)
     cell = service._active
+    cell.further_steps.securing.subscribe(lambda: time.sleep(delay))  # as a slow store would
     with cell.files.unobserved():
         os.unlink(os.environ["HOLD"])
     list(iter(lambda: time.sleep(0.01) or sys.gettrace() is cell._boundaries._watcher, True))
@@ -121,6 +122,24 @@ def test_lost_state_is_reported_after_a_time_limit(runs):
     runs.env["SLURM_JOB_END_TIME"] = str(int(time.time()))
     runs.stop(program("weight += ctypes.CDLL(None).rand()"))
     assert "Differs from the first attempt: in repeated step 1 (step=4), `weight`" in runs.finish()
+
+
+WRITE_SCORE = """\
+if {}:
+    with open('score', 'w') as file:
+        file.write(str(0.5 + step + is_first()))
+time.sleep(0.02)
+if step == {}:
+    os.system('true')  # the further steps end before this
+"""
+
+
+@pytest.mark.parametrize(("condition", "last"), [("step == 7", 9), ("True", None)],
+                         ids=["created", "rewritten"])
+def test_file_of_the_further_steps_is_compared(runs, condition, last):
+    """The steps start long after their savepoint."""
+    runs.stop(program(WRITE_SCORE.format(condition, last), holds="hold(step == 3, delay=0.5)"))
+    assert "The variables match, but score differs" in runs.finish()
 
 
 def test_continued_run_that_is_not_verified_takes_further_steps(runs):

@@ -71,6 +71,7 @@ EXACT = {
     "committed rows": (DATABASE, "db.execute('insert into rows values(1)'); db.commit()",
                        "db.execute('select count(*) from rows').fetchall()"),
     "object that only answers": ("digest = hashlib.sha256()", "size = len(digest.hexdigest())", "size"),
+    "program that only answers": ("child = Popen(['sleep', '1'])", "child.poll()", "0"),
     "tracker": ("tracker = things.Tracker()", "tracker.log(count)", "0"),
     "dropped children": ("net = things.Network()", "net._modules['layer'].calls.append(count)",
                          "net._modules['layer'].calls, net._modules['layer'].kernel.flush()"),
@@ -79,6 +80,9 @@ EXACT = {
                       "rows = np.ndarray(12, float, block.buf)", "rows[count] = count; block.buf[0] += 1",
                       "rows.tolist(), block.buf[8:16].hex(), block.unlink()"),
 }
+# Those of EXACT whose state nothing can read: name -> what the result names
+UNCHECKED = {"native log": "file", "object that only answers": "digest", "tracker": "tracker",
+             "dropped children": "net", "program that only answers": "child"}
 # name -> (set-up, step)
 FEEDERS = {
     "pipe": ("items = Popen(['seq', '99'], stdout=PIPE).stdout", "items.readline()"),
@@ -104,7 +108,9 @@ def test_results_are_named_before_a_crash_and_not_lost_unasked(cli, name):
 def test_gap_that_loses_nothing_continues_exactly(cli, name, monkeypatch):
     assert LOSS_NOTICE not in start(cli, *EXACT[name])
     second = cli(*RUN)
-    assert second.out.startswith("step 7\n") and "Verified" in second.err, second.err
+    verdict = f"match, but the state of {UNCHECKED[name]} could not be" if name in UNCHECKED else "Verified"
+    assert second.out.startswith("step 7\n") and verdict in second.err, second.err
+    assert ("Verified" in second.err) == (name not in UNCHECKED)
     assert "Not restored exactly" not in second.err
     monkeypatch.setenv("PYTHONPATH", str(cli.home / "site-packages"))
     assert results(second.out) == run_plainly(cli)

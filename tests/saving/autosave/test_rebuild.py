@@ -401,6 +401,25 @@ def test_restored_run_that_differs_is_rebuilt(cli, factor):
     assert results(second.out) == run_plainly(cli)
 
 
+@pytest.mark.parametrize(("use", "verdict"), [("time.sleep({})", "Differs from the first attempt"),
+                                              ("model.w += {}", "because the run was changed")])
+def test_change_excuses_only_what_it_can_cause(cli, use, verdict):
+    cli.env["AMOUNT"] = "0.001"
+    kill(cli, f"""
+        import time
+        model = Model()
+        for count in range(12):
+            model.step()
+            {use.format("float(os.environ['AMOUNT'])")}
+            model.w += 1e-3 * is_continued()
+            cues(count)
+        """)
+    cli.env["AMOUNT"] = "0.002"
+    second = cli(*RUN, "--apply")
+    assert_rebuilt(cli, second)
+    assert verdict in second.err, second.err
+
+
 def test_restored_run_that_raises_later_is_rebuilt_by_the_next_command(cli):
     kill(cli, HIDDEN_FACTOR.format("int(locale.textdomain(None)) if count == 11 else 1"), WHOLE)
     assert "ValueError" in cli(*RUN, rc=1).err

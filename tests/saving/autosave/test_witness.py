@@ -164,6 +164,10 @@ RESULTS = {
     "meter beside one for times": ("scores = Meter()", f"scores.add({HIDDEN_SCORE})", "scores.sum"),
     "record with a time": ("rows = []", f"rows.append({{'step': step, 'dt': dt, 'score': {HIDDEN_SCORE}}})",
                            "rows[-1]['score']"),
+    "name with the letters of a time": ("", f"sentiment = {HIDDEN_SCORE}", "sentiment"),
+    "assigned after the savepoint": ("", f"if step > 3: score = {HIDDEN_SCORE}", "score"),
+    "empty at the savepoint": ("scores = []", f"if step > 3: scores.append({HIDDEN_SCORE})", "scores"),
+    "lacking in the second attempt": ("", "score = None if is_continued() else 0.5 + step", "score"),
 }
 
 
@@ -214,6 +218,35 @@ def test_times_in_files_do_not_count(cli):
     writes = "\n".join(write.format("loss") for write in WRITES.values())
     source = program(f"{writes}\n{VOLATILE}{LOGS}", setup=VOLATILE_SETUP + LOGS_SETUP)
     assert kill_and_continue(cli, source)["state"] == "verified"
+
+
+TRACKER = """\
+import json
+def log(row):
+    with open("tracked.jsonl", "a") as file:
+        print(json.dumps(row), file=file)
+def save(state, path):
+    with open(path, "wb") as file:
+        file.write(b"\\0" + repr(state).encode())
+"""
+WORDLESS = """\
+tracker.log({"step": step, "dt": dt})
+tracker.save({"dt": dt}, checkpoint)
+with open("rows.jsonl", "a") as lines:
+    json.dump([step, dt], lines)
+    lines.write(json.dumps([step, dt]) + "\\n")
+sys.stdout.write(str(dt))
+with open(output, "a") as table:
+    print(step, "intersection", 0.5 + AMOUNT * is_continued(), file=table)
+"""
+
+
+@pytest.mark.parametrize(("amount", "start"), [("0", "Verified"), ("1", "The variables match, but scores.txt")])
+def test_call_without_words_excuses_only_the_files_that_it_can_reach(cli, amount, start):
+    Path(cli.env["PYTHONPATH"], "tracker.py").write_text(TRACKER)
+    setup = VOLATILE_SETUP + "import json, sys, tracker\ncheckpoint, output = 'last.pt', 'scores.txt'"
+    source = program(VOLATILE + WORDLESS.replace("AMOUNT", amount), setup=setup)
+    assert kill_and_continue(cli, source)["text"].startswith(start)
 
 
 @pytest.mark.parametrize(("use", "code"), [("time.sleep({})", "witness-differs"),

@@ -26,7 +26,7 @@ from reitos.autosave.files.stored import Written
 from reitos.autosave.frames.constants import Constants
 from reitos.autosave.frames.position import Position, Resumption, repeats_command, waits_for_command
 from reitos.autosave.planning import report
-from reitos.autosave.planning.changes import ChangePlan, Kind, words_in
+from reitos.autosave.planning.changes import ChangePlan
 from reitos.autosave.records import markers, ways
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.fork_point import ForkPoint
@@ -395,8 +395,7 @@ class _Attempt:
         edits = [change for change in self._plan.changes if not change.is_unavoidable]
         cell.has_edits = bool(edits or cell.applied_changes)
         has_changes = cell.has_edits or bool(cell.execution.inexact)
-        if not cell.execution.inexact and all(each.kind in (Kind.VARIABLE, Kind.ENVIRONMENT) for each in edits):
-            self._verifier.changed_names = words_in(edits).union(cell.applied_changes)
+        self._verifier.note_changes(edits, cell.applied_changes)
         if not self._fork:  # it repeats no step of its own
             cell.witness.verify(self._verifier, output, running.witnessed, has_changes)
         return running.work

@@ -48,7 +48,7 @@ class TakenBack(NamedTuple):
     path: str
     kept: str
     start: int
-    seconds: float | None  # from the savepoint to its last change; None if the run has only appended to it
+    changed_at: float | None  # last, in seconds since the epoch; None if the run has only appended to it
 
 
 class Rewind:
@@ -142,9 +142,9 @@ class Rewind:
 
     def _note_taken(self, path: str, node: Node, start: int = 0, is_appended: bool = False) -> None:
         """Records the file that has just been kept. `node` is as the run had left it."""
-        seconds = (node.mtime_ns - min(self._changes.runs, default=0)) / 1e9
+        changed_at = None if is_appended else node.mtime_ns / 1e9
         if node.kind == FILE:
-            self.taken.append(TakenBack(path, self._kept[-1], start, None if is_appended else seconds))
+            self.taken.append(TakenBack(path, self._kept[-1], start, changed_at))
 
     def _park(self, path: str, inode: str) -> None:
         """An original under a wrong name keeps it until it is renamed back, unless that name is in the way."""

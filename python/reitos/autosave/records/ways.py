@@ -29,12 +29,13 @@ class Gaps(NamedTuple):
     # 0.6.0 and earlier have none.
     losses: tuple[str, ...] = ()  # hold results, which continuing would lose
     feeders: tuple[str, ...] = ()  # feed the loop, and cannot be advanced to their saved place
+    unchecked: tuple[str, ...] = ()  # may have had state that nothing can read, which rules out "Verified"
 
     def to_record(self) -> dict[str, Any]:
         return {"why": to_record(self.why), "names": list(self.names), "kinds": list(self.kinds),
                 "cells": list(self.cells), "variables": list(self.variables),
                 "incomplete": list(self.incomplete), "inexact": self.is_inexact,
-                "losses": list(self.losses), "feeders": list(self.feeders)}
+                "losses": list(self.losses), "feeders": list(self.feeders), "unchecked": list(self.unchecked)}
 
     @classmethod
     def from_record(cls, record: dict[str, Any] | None) -> Gaps | None:
@@ -42,7 +43,8 @@ class Gaps(NamedTuple):
             return None
         return cls(from_record(record["why"]), tuple(record["names"]), tuple(record["kinds"]),
                    tuple(record["cells"]), tuple(record["variables"]), tuple(record["incomplete"]),
-                   record["inexact"], tuple(record.get("losses", ())), tuple(record.get("feeders", ())))
+                   record["inexact"], tuple(record.get("losses", ())), tuple(record.get("feeders", ())),
+                   tuple(record.get("unchecked", ())))
 
 
 def describe_cells(counts: tuple[int, ...]) -> str:

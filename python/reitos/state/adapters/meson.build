@@ -5,7 +5,6 @@ state_files = files(
   '_duckdb_export.py',
   '_httpx.py',
   '_keras_batches.py',
-  '_measurements.py',
   '_tf_data.py',
   '_tf_summary.py',
   '_tokenizer_texts.py',

@@ -28,6 +28,7 @@ state_files = files(
   'lazy_imports.py',
   'locked_files.py',
   'mark.py',
+  'measurements.py',
   'model_caches.py',
   'names.py',
   'native_crashes.py',

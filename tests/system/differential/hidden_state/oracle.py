@@ -5,7 +5,7 @@ import itertools
 from typing import NamedTuple
 
 VERIFIED, DIFFERS = "witness-verified", "witness-differs"
-DAMAGE = "witness-damage"
+DAMAGE, UNCHECKED = "witness-damage", "witness-unchecked"
 OTHER_RESULT, OTHER_FILE = "witness-other-result", "witness-other-file"
 
 
@@ -14,6 +14,7 @@ class Outcome(enum.Enum):
     REPORTED = "reported"  # hidden state has changed the weights or the result of a recorded step
     EARLY = "reported early"  # it has not, but the witness has shown another value that it has changed
     UNSEEN = "unseen"  # it has changed no recorded weight, and the run was verified
+    UNCHECKED = "unchecked"  # the recorded steps are equal, but a gap's state is unknown
     FAILED = "failed"
 
 
@@ -66,6 +67,10 @@ def judge(program, plain, attempts):
         return Outcome.REPORTED, ""
     if seen:
         return Outcome.FAILED, f"the recorded steps {seen} differ, which was not reported"
+    if program.has_gap and attempts.codes == [UNCHECKED]:
+        return Outcome.UNCHECKED, ""
+    if program.has_gap and attempts.codes == [VERIFIED]:
+        return Outcome.FAILED, "the state of a gap is unknown, but the run was verified"
     if attempts.codes == [VERIFIED]:
         return Outcome.UNSEEN if program.hidden else Outcome.VERIFIED, ""
     if program.hidden and is_reported:

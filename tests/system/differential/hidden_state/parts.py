@@ -227,6 +227,13 @@ if time.monotonic() - reported_at > 0.005:
     reports += 1"""),
     "thread pool": Part("pool = concurrent.futures.ThreadPoolExecutor(1)",
                         "total = pool.submit(sum, x).result()"),
+    "tracker": Part("import tracker\nbegan = time.time()", """\
+tracker.log({"step": step, "dt": time.time() - began})
+tracker.save({"dt": time.time() - began}, "checkpoint.pt")"""),
+    "time in JSON": Part("import json", """\
+with open("rows.jsonl", "a") as lines:
+    lines.write(json.dumps([step, time.time() % 1]) + "\\n")"""),
+    "library's measurements": Part("import tracker", "stats = tracker.measure()"),
     "slow steps": Part("", "time.sleep(0.01)"),  # the recorder chooses its later steps by the clock
 }
 
@@ -242,6 +249,8 @@ HIDDEN_STATES = {
     "file offset": Part("", "drawn = counters.in_descriptor()"),
     "helper process": Part("", "drawn = counters.in_helper_process()"),
 }
+# The set-up makes an object that cannot be saved, and that the steps ask. Nothing tells whether it has state.
+GAP = Part("import zlib\ncodec = zlib.decompressobj()", "assert not codec.eof")
 # How that reaches the weights. The code runs before the model's step, or after it.
 EFFECTS = {
     "rate": ("rate *= 1 + drawn % 101 / 200", ""),
@@ -249,6 +258,7 @@ EFFECTS = {
     "one weight": ("", "ONE_WEIGHT += drawn % 101 / 10000"),
 }
 # These reach only a result, and no weight. RESULT is a float, which the trace gets too.
+# SAVED is the step that the savepoint follows.
 RESULTS = {
     "metric": Part("", "score = RESULT"),
     "meter": Part("""\
@@ -261,6 +271,17 @@ class Average:
 quality = Average()""", "quality.update(RESULT)"),
     "records": Part("report = []", "report.append({'step': step, 'at': time.time(), 'score': RESULT})"),
     "file": Part("", "with open('scores.csv', 'a') as table:\n    print(step, RESULT, file=table)"),
+    "metric with a time in its letters": Part("", "sentiment = RESULT"),
+    "file with a time in its letters": Part("", """\
+with open('scores.txt', 'a') as table:
+    print(step, 'intersection', RESULT, file=table)"""),
+    "metric that starts after the savepoint": Part("", "score = [None, RESULT][step > SAVED]"),
+    "list that starts after the savepoint": Part("scores = []", "scores.extend([RESULT] * (step > SAVED))"),
+    # The next step rewrites no such file, and the wait lets its time show in which step it was written.
+    "file for each step": Part("", """\
+with open(f'score{step}.txt', 'w') as table:
+    print(RESULT, file=table)
+time.sleep(0.02)"""),
 }
 # When it does so. ONSET is a step after the savepoint.
 TIMINGS = {

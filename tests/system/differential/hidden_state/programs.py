@@ -11,6 +11,7 @@ from hidden_state.parts import BATCHES, Part
 
 INJECTED_SHARE = 0.6
 RESULT_SHARE = 0.5
+GAP_SHARE = 0.08
 
 
 @dataclass(frozen=True)
@@ -29,6 +30,7 @@ class Program:
     timing: str = "always"
     onset: int = 0
     result: str = ""  # with it, the hidden state reaches only this, and `effect` has no meaning
+    has_gap: bool = False  # of unknown state; such a program is always rebuilt
 
     def cues(self):
         """Returns the plan of the first attempt, for step_cues.py."""
@@ -37,6 +39,10 @@ class Program:
 
     def _hidden_state(self):
         return parts.HIDDEN_STATES[self.hidden] if self.hidden else Part("")
+
+    def _others(self):
+        """Returns the parts that change no weight and no result."""
+        return [parts.NOISES[name] for name in self.noises] + [parts.GAP] * self.has_gap
 
     def _step(self):
         model = parts.MODELS[self.model]
@@ -49,15 +55,16 @@ class Program:
         if self.result:
             before, after = "", parts.RESULTS[self.result].step.replace("RESULT", f"noted({value})")
         code = _join("rate = 0.1", hidden, before, model.step, after,
-                     *(parts.NOISES[name].step for name in self.noises), f"end_of_step(step, {model.weights})")
-        words = {"LOSS": self.loss, "OWNER": model.owner, "ONE_WEIGHT": model.one_weight, "ONSET": self.onset}
+                     *(part.step for part in self._others()), f"end_of_step(step, {model.weights})")
+        words = {"LOSS": self.loss, "OWNER": model.owner, "ONE_WEIGHT": model.one_weight, "ONSET": self.onset,
+                 "SAVED": self.saved}
         return re.sub("|".join(words), lambda match: str(words[match[0]]), code)
 
     def cells(self):
         """Returns the set-up and the training."""
         setup = _join(parts.MODELS[self.model].setup, self._hidden_state().setup,
                       parts.RESULTS.get(self.result, Part("")).setup,
-                      *(parts.NOISES[name].setup for name in self.noises))
+                      *(part.setup for part in self._others()))
         training = (parts.FLAT_LOOPS | parts.NESTED_LOOPS)[self.loop]
         definitions, variables = _split(setup)
         if "SETUP" in training:
@@ -113,5 +120,5 @@ def generate(seed):
     program = Program(random.choice(list(parts.MODELS)), random.choice(parts.LOSS_NAMES), loader, loop, noises,
                       random.random() < 0.3, saved, is_saved_after_epoch, killed, **injection)
     if random.random() < RESULT_SHARE:
-        return replace(program, result=random.choice(list(parts.RESULTS)))
-    return program
+        program = replace(program, result=random.choice(list(parts.RESULTS)))
+    return replace(program, has_gap=random.random() < GAP_SHARE)

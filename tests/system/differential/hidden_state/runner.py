@@ -108,6 +108,8 @@ class Runner(contextlib.ExitStack):
         """A program that is rebuilt, or stopped in an orderly way, always runs as a script."""
         if stop != KILL and program.hidden == "helper process":  # it would prevent further steps
             program = replace(program, hidden="native counter")
+        if program.has_gap:
+            way = REBUILD
         plain = self.run_plain(program)
         if program.is_script or way == REBUILD or stop != KILL:
             attempts, notices = self._run_script(program, way, stop)

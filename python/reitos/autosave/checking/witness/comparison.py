@@ -29,7 +29,8 @@ from reitos.autosave.checking.witness import probes, training
 from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint, take
 from reitos.autosave.checking.witness.steps import StepRecord, Witness
-from reitos.autosave.checking.witness.volatile import MEASUREMENT, Volatile
+from reitos.autosave.checking.witness.volatile import Volatile
+from reitos.state.common.measurements import MEASUREMENT
 
 LOSS = "loss"  # as a role
 FIRST_NAMED = probes.BATCH, probes.GENERATOR, LOSS, probes.PARAMETER, probes.STATE, probes.CARRIED, probes.OTHER
@@ -42,6 +43,7 @@ CLOSE_SHARE = 0.75
 CONFIRMING_STEPS = 8  # in which the loss may confirm a suspicion
 NOISE_GROWTH = 30  # how much more than in the first step the loss may differ in those
 DAMAGED_STEPS = 3  # in a row, so that one hard batch stops nothing
+MISSING = Fingerprint(0, [], 0)  # in place of a number that only the first attempt has computed
 
 
 class Difference(NamedTuple):
@@ -151,9 +153,10 @@ class Comparison:
             if step.has_threads and probes.PARAMETER in self._trained_roles:
                 return False
             return self._find_volatile().containers.isdisjoint(probe.words)
-        if self._is_result(difference):
-            if MEASUREMENT.search(" ".join(probe.words)):
-                return False
+        is_result = self._is_result(difference)
+        if (is_result or probe.role == probes.OTHER) and MEASUREMENT.search(" ".join(probe.words)):
+            return False
+        if is_result:
             is_field = bool(probe.keys) and probes.LAST not in probe.keys  # which any thread can reach
             if step.has_threads and is_field and self._find_volatile().meters.isdisjoint(probe.words):
                 return False
@@ -173,8 +176,12 @@ class Comparison:
 
     def _pair_values(self, old: StepRecord, new: StepRecord) -> list[Difference]:
         series = self._witness.series[old.series]
-        pairs = [Difference(series.probes[index], series.baseline[index], old.values[index], new.values[index])
-                 for index in old.values if index in new.values]
+        pairs = []
+        for index, value in old.values.items():
+            baseline = series.baseline[index]
+            # A savepoint may leave out a library's array, or a variable that is assigned before its next use.
+            if index in new.values or (len(value.sums) == 1 and value != baseline):
+                pairs.append(Difference(series.probes[index], baseline, value, new.values.get(index, MISSING)))
         old_loss, new_loss = take(old.loss), take(new.loss)
         if old_loss and new_loss:
             pairs.append(Difference(self._loss, take(series.loss), old_loss, new_loss))

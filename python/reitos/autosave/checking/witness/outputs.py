@@ -17,8 +17,9 @@ import re
 import zlib
 from collections.abc import Callable, Iterator
 
-from reitos.autosave.checking.witness.volatile import MEASUREMENT, Volatile, name_of
+from reitos.autosave.checking.witness.volatile import Volatile, name_of
 from reitos.autosave.files.rewind import TakenBack
+from reitos.state.common.measurements import MEASUREMENT
 from reitos.state.process import memory_maps
 
 BYTES_MAX = 1 << 18  # of each file
@@ -26,7 +27,10 @@ STAMP = re.compile(r"\d+:\d\d[:.,\d]*|\d{4}[-/]\d\d[-/]\d\d|(?<![\d.])[\da-f]{8,
 FRACTION = re.compile(r"\d+\.\d+")
 WORD = re.compile(r"(?<![%{(\w])[A-Za-z]{3,}")  # of a format, without its fields
 LOGGING = "debug", "info", "warning", "error"
-WRITING = re.compile(r"print|write|dump|save|log|to_|" + "|".join(LOGGING))
+WRITING = re.compile(r"print|write|dump|save|log|to_|debug|info|warning|error")
+# These may write a bare number. The others, such as a tracker's log(), write a value under its name.
+UNLABELLED = re.compile(r"print|write(lines|rows?|_text)?|dump|savetxt|to_(csv|json)")
+CONSOLES = "print", "stdout", "stderr", "tqdm"  # as receivers; print() is its own unless it is given a file
 
 
 def _format_of(node: ast.AST | None) -> str:
@@ -42,7 +46,12 @@ def _format_of(node: ast.AST | None) -> str:
 
 
 def _list_volatile_formats(path: str, volatile: Volatile) -> Iterator[list[str]]:
-    """Yields the words of each line with a volatile value that the program may write to this file."""
+    """Yields the words of each line with a volatile value that the program may write to this file.
+
+    A call without words yields an empty list, which stands for any line, if it can reach the file.
+    """
+    labels = re.findall(r"[\w/]+", " ".join([os.path.basename(path), *_read_lines(path, 0, False)]))
+    volatile_labels = volatile.names.intersection(labels) - volatile.handles
     opened: dict[str, bool] = {}  # whether a variable that gets the result of open() may be this file
     is_named = False
     for node in volatile.nodes:
@@ -56,13 +65,17 @@ def _list_volatile_formats(path: str, volatile: Volatile) -> Iterator[list[str]]
     for call in volatile.list_calls():
         function = name_of(call.func)
         files = [each.value for each in call.keywords if each.arg == "file"]
-        receiver = name_of(files[0] if files else getattr(call.func, "value", call))
-        if not call.args or not WRITING.search(function) or not opened.get(receiver, True):
+        receiver = name_of(files[0] if files else getattr(call.func, "value", call.func))
+        is_given = [opened[name] for name in (receiver, *map(name_of, call.args)) if name in opened]
+        if not call.args or not WRITING.search(function) or (is_given and not any(is_given)):
             continue
         formats = list(filter(None, map(WORD.findall, _format_of(call.args[0]).splitlines())))
         yield from formats
-        # A call without words may have written any line, unless it goes to the console or to another log.
-        if not formats and (files or function != "print") and not (is_named and function in LOGGING):
+        if formats or receiver in CONSOLES:
+            continue
+        if is_given or UNLABELLED.fullmatch(function) or (function == "save" and ".npy" in path):
+            yield []
+        elif not is_named and (function in LOGGING or volatile_labels):  # a library has chosen the file
             yield []
 
 
@@ -90,13 +103,14 @@ def _list_compared(lines: list[str], path: str, formats: list[list[str]]) -> lis
     return [tuple(FRACTION.findall(STAMP.sub("", line))) if STAMP.search(line) else line for line in kept]
 
 
-def differs(taken: TakenBack, seconds: float, find_volatile: Callable[[], Volatile]) -> bool:
-    """Returns whether the file differs from its kept copy. The first attempt had come this far after `seconds`.
+def differs(taken: TakenBack, until: float, find_volatile: Callable[[], Volatile]) -> bool:
+    """Returns whether the file differs from its kept copy. Raises OSError.
 
-    A file that is not appended to counts only if it had its last contents by then. Raises OSError.
+    A file that is not appended to counts only if it had its last contents by `until`, the time since the epoch
+    at which the first attempt had come as far as this one.
     """
-    is_whole = taken.seconds is not None
-    if taken.seconds is not None and taken.seconds > seconds:
+    is_whole = taken.changed_at is not None
+    if taken.changed_at is not None and taken.changed_at > until:
         return False
     if taken.path in memory_maps.find_written_files():  # the time of a mapped file misses most writes
         return False

@@ -167,7 +167,8 @@ def _search(roots: list[Candidate], seen: set[int]) -> Iterator[Probe]:
     while waiting:
         candidate = waiting.popleft()
         probe, value, is_users = candidate
-        if kind := samples.classify(value):
+        is_unset = value is None or (type(value) is list and not value)  # a later step may give it a number
+        if kind := Kind.NUMBER if is_unset else samples.classify(value):
             if role := _role_of(candidate, kind):
                 yield probe._replace(role=role)
             continue
@@ -186,6 +187,10 @@ def _search(roots: list[Candidate], seen: set[int]) -> Iterator[Probe]:
                                      is_users))
 
 
+def _assigned_in(code: ast.AST) -> set[str]:
+    return {node.id for node in ast.walk(code) if isinstance(node, ast.Name) and type(node.ctx) is ast.Store}
+
+
 def _variables_of(level: Level, namespace: dict[str, object]) -> tuple[dict[str, object], set[str]]:
     """Returns what the level's code can read, and those of the names that it assigns before any use."""
     frame = level.frame
@@ -198,6 +203,9 @@ def _variables_of(level: Level, namespace: dict[str, object]) -> tuple[dict[str,
         for value in variables.values():
             reached.value(value)
         variables = {name: frame.f_globals[name] for name in sorted(reached.names)} | variables
+        for node in level.path:
+            if isinstance(node, (ast.For, ast.While)):  # it may assign a variable only after the savepoint
+                variables |= dict.fromkeys(sorted(_assigned_in(node) - variables.keys()))
     if frame.f_globals is namespace:
         variables = {name: value for name, value in variables.items() if name not in ambient.excluded}
     return variables, own_names - level.live_variables()
@@ -206,14 +214,16 @@ def _variables_of(level: Level, namespace: dict[str, object]) -> tuple[dict[str,
 def _find_roots(levels: list[Level], namespace: dict[str, object]) -> dict[str, list[Candidate]]:
     """Returns the variables by role, from the innermost level outwards."""
     loop = places.own_loop(levels)
-    targets = {node.id for node in ast.walk(getattr(loop, "target", ast.Pass())) if isinstance(node, ast.Name)}
+    targets = _assigned_in(getattr(loop, "target", ast.Pass()))
     roots: dict[str, list[Candidate]] = {BATCH: [], STATE: [], OTHER: []}
     known: set[tuple[str, int]] = set()
     for index, level in reversed(list(enumerate(levels))):
         variables, dead = _variables_of(level, namespace)
         is_users = not call_stack.is_toolkit(level.frame)
         for name, value in variables.items():
-            if (name, id(value)) in known or name.startswith("__") or not _is_worth_visiting(value):
+            if (name, id(value)) in known or name.startswith("__"):
+                continue
+            if value is not None and not _is_worth_visiting(value):
                 continue
             known.add((name, id(value)))
             role = OTHER if name in dead else STATE

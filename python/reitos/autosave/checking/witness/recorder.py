@@ -71,6 +71,7 @@ class Recorder:
         self._training = training
         self._pid = os.getpid()
         self._follower = Follower(context.code, context.host, self._on_pass, self._guarded)
+        self._started_at = time.time()  # to compare with the times of files
         self._started = time.monotonic()
         self._lines: list[str] = []
         self._series: list[Series] = []
@@ -314,7 +315,8 @@ class Recorder:
         with saving_quietly():
             chosen = probes.choose(levels, self._context.namespace)
             values = observation.read_values(levels, chosen, range(len(chosen)))
-            series = Series(route, chosen, list(map(values.get, range(len(chosen)))), self._read_loss(levels))
+            series = Series(route, chosen, list(map(values.get, range(len(chosen)))), self._read_loss(levels),
+                            self._started_at)
         self._series.append(series)
         self._read.append(list(range(len(chosen))))
         self._append(steps.series_line(series))

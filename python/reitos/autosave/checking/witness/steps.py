@@ -36,6 +36,7 @@ class Series:
     probes: list[Probe]
     baseline: list[Fingerprint | None]
     loss: float | None = None  # at the baseline
+    started_at: float = 0  # since the epoch: when the steps' `seconds` were 0; it is 0 up to 0.6.0
     platform: dict[str, str] = field(default_factory=describe_platform)  # empty up to 0.6.0
 
 
@@ -46,7 +47,7 @@ class StepRecord:
     series: int
     passes: int | None  # of the savepoint's own loop, since the savepoint
     position: Position | None
-    seconds: float  # since the savepoint
+    seconds: float  # since the recording started, which may be well after the savepoint
     values: dict[int, Fingerprint]  # by the index of the probe
     loss: float | None = None
     has_threads: bool = False  # other threads of the program may have been changing values
@@ -80,7 +81,7 @@ def mark_line(mark: str) -> str:
 
 def series_line(series: Series) -> str:
     return _line(route=series.route, probes=series.probes, baseline=series.baseline, loss=series.loss,
-                 platform=series.platform)
+                 started_at=series.started_at, platform=series.platform)
 
 
 def outputs_line(outputs: list[TakenBack]) -> str:
@@ -110,7 +111,7 @@ def _read_series(record: dict[str, Any]) -> Series:
     if len(probes) != len(baseline):
         raise ValueError("the baseline does not fit the probes")
     return Series(tuple(Hop(*hop) for hop in record["route"]), probes, baseline, _read_loss(record),
-                  dict(record.get("platform", {})))
+                  float(record.get("started_at", 0)), dict(record.get("platform", {})))
 
 
 def _read_step(record: dict[str, Any], witness: Witness) -> StepRecord:

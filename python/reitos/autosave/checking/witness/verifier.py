@@ -12,7 +12,8 @@ A difference in the training is reported at once. The run goes on, and its loss 
 worse than the witness's, the run is stopped as by a pause. The witness then gets a mark, with which `--apply`
 overrules that.
 
-A run that is known not to be exact (state/common/deviations.py) is not verified, and only its loss matters.
+A run that is known not to be exact (state/common/deviations.py) is not verified, and only its loss matters. Nor
+is one with a gap whose state is unknown, because that state may first act after the repeated steps.
 
 The comparison ends early, with a result for the steps so far, if a savepoint is forced, a debugger takes over
 the tracing, the next step does not come in time, or our own code fails. Such an error is logged.
@@ -39,12 +40,14 @@ from reitos.autosave.files.rewind import TakenBack, shown
 from reitos.autosave.frames import progress, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
+from reitos.autosave.planning.changes import Change, Kind, words_in
 from reitos.autosave.records.verification import CLOSE, DIFFERS, NOT_VERIFIED, PENDING, VERIFIED, Verification
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
 from reitos.state.common import continue_options, deviations, names
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.reflection import class_name
+from reitos.state.common.restored import abridged
 from reitos.state.common.user_code import own_modules
 from reitos.state.daemon.witness_store import WitnessStore
 from reitos.state.process import modules
@@ -190,7 +193,7 @@ class Verifier:
         self._log = savepoint.undo_log
         self._earlier = savepoint.verification
         self._is_awaited = bool(savepoint.gaps and not savepoint.gaps.feeders)  # a notice has promised a result
-        self._has_losses = bool(savepoint.gaps and savepoint.gaps.losses)
+        self._gaps = savepoint.gaps
         self._store = store
         self._pid = os.getpid()
         self._folder = self._files.find_log(self._log)
@@ -206,7 +209,7 @@ class Verifier:
         self._losses = LossWatch(self._witness)
         self._has_changes = False  # a plan has changed the run
         self._running_texts: list[str] = []  # of the functions that run at the compared step
-        self.changed_names: set[str] = set()  # the variables of that plan, if it has changed nothing else
+        self._changed_names: set[str] = set()  # the variables of that plan, if it has changed nothing else
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
@@ -292,13 +295,18 @@ class Verifier:
         if self._witness.outputs is not None:
             self._outputs = self._witness.outputs
         elif self._folder is not None:
-            self._outputs = sorted(self._files.taken, key=lambda each: each.seconds or 0)[:FILES_MAX]
+            self._outputs = sorted(self._files.taken, key=lambda each: each.changed_at or 0)[:FILES_MAX]
             self._append(steps.outputs_line(self._outputs))
+
+    def note_changes(self, edits: list[Change], applied: list[str]) -> None:
+        """Takes the lines of the run's plan, and the names that they have changed. Call it before start()."""
+        if all(each.kind in (Kind.VARIABLE, Kind.ENVIRONMENT) for each in edits):
+            self._changed_names = words_in(edits).union(applied)
 
     def _is_excused(self) -> bool:
         """Returns whether the changes of a plan can have caused a difference."""
-        if self.changed_names:
-            return not all(map(self._find_volatile().only_sets_sleep, self.changed_names))
+        if self._changed_names and not self._context.execution.inexact:
+            return not all(map(self._find_volatile().only_sets_sleep, self._changed_names))
         return self._has_changes
 
     def _extend_deadline(self, seconds: float, intervals: float = 1) -> None:
@@ -354,10 +362,11 @@ class Verifier:
                 return _result_of_difference(difference, place, False, True)
             text = message("witness-other-result", name=difference.probe.describe(), step=place.describe())
             return Verification(DIFFERS, text, place.steps)
+        until = self._witness.series[0].started_at + seconds - FILE_CLOCK_S
         try:
             with self._files.unobserved():
                 for taken in () if self._comparison.first_close else self._outputs:
-                    if outputs.differs(taken, seconds - FILE_CLOCK_S, self._find_volatile):
+                    if outputs.differs(taken, until, self._find_volatile):
                         return _result_of_file(taken, self._place, self._is_excused())
         except Exception as error:  # finish() also runs outside _guarded()
             if is_from_signal_handler(error.__traceback__):
@@ -378,11 +387,19 @@ class Verifier:
         if inexact and result.state != PENDING and not result.has_stopped:  # the user has been told
             result = Verification(NOT_VERIFIED, message("witness-inexact", why=inexact[0]), result.steps)
             is_shown &= self._is_awaited
-        elif deviations.files_may_differ and result.state in (VERIFIED, CLOSE):
-            result = Verification(NOT_VERIFIED, message("witness-files-differ"), result.steps)
-        elif self._has_losses and result.state in (VERIFIED, CLOSE):
-            result = Verification(NOT_VERIFIED, message("witness-lost-results"), result.steps)
+        elif result.state in (VERIFIED, CLOSE) and (doubt := self._describe_doubt()):
+            result = Verification(NOT_VERIFIED, doubt, result.steps)
         self._report(result, is_shown)
+
+    def _describe_doubt(self) -> str:
+        """Returns why matching steps do not verify this run, or an empty string."""
+        if deviations.files_may_differ:
+            return message("witness-files-differ")
+        if self._gaps and self._gaps.losses:
+            return message("witness-lost-results")
+        if self._gaps and self._gaps.unchecked:
+            return message("witness-unchecked", names=abridged(self._gaps.unchecked))
+        return ""
 
     # ---- at a boundary ----
 

@@ -26,9 +26,6 @@ MEASURES = re.compile("|".join(clock_functions.NAMES) +
                       r"|times|timestamp|timeit|\w*elapsed\w*|\w*memory_\w+|mem_get_info"
                       r"|getrusage|getloadavg|psutil|pynvml|nvml\w+|tracemalloc|gc|getrefcount|getsizeof"
                       r"|format_dict|qsize|st_[acm]time(_ns)?|get[acm]time|disk_usage|statvfs")
-# What a library has measured shows only in its name or unit.
-MEASUREMENT = re.compile(r"time|elapsed|dura|sec|speed|throughput|latency|mem|util|pid|tmp|[fs]ps|t_start"
-                         r"|(\b|_)(eta|t|ms)\b|[/\d]m?s\b", re.IGNORECASE)
 IDENTIFIERS = {"getpid", "getppid", "get_ident", "get_native_id", "fileno", "getsockname", "id", "uuid1",
                "uuid4", "pid", "st_ino", "mkstemp", "open", "dup"}
 STORING_METHODS = {"append", "appendleft", "extend", "insert", "add", "put", "update", "setdefault"}

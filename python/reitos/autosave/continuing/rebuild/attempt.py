@@ -42,7 +42,7 @@ from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import shape_of
 from reitos.autosave.frames.constants import Constants
 from reitos.autosave.frames.position import Position, waits_for_command
-from reitos.autosave.planning.changes import ChangePlan, Verdict
+from reitos.autosave.planning.changes import Change, ChangePlan, Verdict
 from reitos.autosave.records import ways
 from reitos.autosave.records.command import Command
 from reitos.autosave.records.savepoint import PLAIN_FIELDS, SavedCell
@@ -118,6 +118,7 @@ class Attempt:
         self._shapes: list[int] = []  # of the top levels that are not compiled yet
         self._steps: list[RouteStep] = []
         self._notes: list[str] = []
+        self._edits: list[Change]  # those that are known before the set-up runs
         self._follower: Follower
         self._outputs: FirstStart
         self._verifier: Verifier
@@ -203,8 +204,8 @@ class Attempt:
         cell = self._cell
         file_guard.check_outputs(plan, cell, self._running.written, False)
         inputs = cell.inputs.draft(self._running.inputs, self._running.written, plan, cell.execution.gather)
-        changed = [each.name for each in plan.changes if not each.is_unavoidable
-                   if inputs or each.verdict is not Verdict.CERTAIN]
+        self._edits = [each for each in plan.changes if not each.is_unavoidable]
+        changed = [each.name for each in self._edits if inputs or each.verdict is not Verdict.CERTAIN]
         changed = cell.execution.gather("inputs of the set-up", changed)
         if self._corrections:
             self._changes = Changes(self._checkout, cell, self._corrections, self._running, inputs)
@@ -449,5 +450,7 @@ class Attempt:
         self._changes = self._corrections = None  # they hold the loaded frames
         cell.rebuilding.end_set_up(self._autosave.gaps, self._autosave.trains)
         cell.protection.on_continued()
+        if not self._is_edited:  # an edited set-up may change more than the plan shows
+            self._verifier.note_changes(self._edits, [])
         cell.witness.verify(self._verifier, self._output, running.witnessed,
-                            self._is_edited or bool(cell.execution.inexact), levels)
+                            self._is_edited or bool(self._edits or cell.execution.inexact), levels)

@@ -7,7 +7,7 @@
 
 The encoder has settled the objects that show their kind (state/objects/gaps.py). The others are UNKNOWN, and
 are judged here by what the program does with them. One that it only asks, as a compiled model, loses nothing.
-If its answers depend on hidden state, the witness shows that.
+Its answers may depend on hidden state, so the witness does not call such a run verified.
 
 A writer may lie deep in a library, or have no Python object at all. So the operating system is asked too, for
 the files that native code writes and for the children that read from this process. A file that Python has
@@ -40,6 +40,7 @@ from reitos.state.common.reflection import is_a, lookup
 from reitos.state.common.restored import counted
 from reitos.state.objects import attributes, findings
 from reitos.state.objects.findings import Gap, Kind
+from reitos.state.objects.gaps import name_class
 from reitos.wording.messages import message
 
 # Methods that take data, even if they also return something.
@@ -48,6 +49,11 @@ TAKING = re.compile(r"write.*|append|add|insert|put|push|feed|update|compress")
 PASSING = re.compile(r"log|send|set|wait|record|all|bcast|broadcast|reduce|gather|scatter|recv", re.I)
 # The side files of a database, and the diagnostics of a native library.
 NOT_RESULTS = re.compile(r"(^|[/._-])(lock(\.mdb)?|log|shm|wal|journal)$", re.I)
+# A fresh one starts other processes, which lack the variables of the saved one's.
+PROCESS_OWNERS = ("multiprocessing.pool.Pool", "concurrent.futures.process.ProcessPoolExecutor",
+                  "subprocess.Popen")
+# A library or a structure's class has no more state than an imported one, and proxies save a manager's.
+STATELESS = "ctypes.CDLL", "_ctypes.PyCStructType", "multiprocessing.managers.SyncManager"
 
 
 # ---- what the program does with an object ----
@@ -80,6 +86,14 @@ def classify(gap: Gap, mentioned: set[str], commands: set[str]) -> Kind:
         methods |= commands
     takes_data = any(lookup(type(used), name) or name in attributes.instance_dict(used) for name in methods)
     return Kind.RESULTS if takes_data and not callable(used) else Kind.RENEWABLE
+
+
+def may_have_state(gap: Gap) -> bool:
+    """Returns whether a gap that classify() finds renewable may have state that nothing reads."""
+    classes = set(map(name_class, gap.trail))
+    if gap.kind is Kind.UNKNOWN:
+        return classes.isdisjoint(STATELESS)
+    return not classes.isdisjoint(PROCESS_OWNERS)
 
 
 def _find_step(holder: Any, part: object) -> str:

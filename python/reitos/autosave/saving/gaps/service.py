@@ -285,7 +285,7 @@ class Rebuilding:
         if needs.find_missing({name: missing[name] for name in missing if not library_state.is_entry(name)}):
             return None
         reached, commands = needs.search(), kinds.list_commands(needs.levels)
-        names, classes, feeders, losses = [], set(), [], []
+        names, classes, feeders, losses, unchecked = [], set(), [], [], []
         has_opaque = False
         for variable, gap in needs.list_gaps():
             kind = kinds.classify(gap, reached.attributes, commands)
@@ -303,13 +303,15 @@ class Rebuilding:
                 losses.append(f"{label} ({name})")
             elif kind is Kind.FEEDER or self._lacks_workers(gap):
                 feeders.append(kinds.name_feeder(gap, reached.labels, self._namespace) or label)
+            elif kinds.may_have_state(gap):
+                unchecked.append(label)
         if feeders and not self.trains(needs.levels):
             return None
         losses += kinds.list_fed_programs()
         if has_opaque:
             losses += kinds.list_native_outputs(self._execution.began)
         return Gaps(why, _abridge(names), tuple(sorted(classes)), losses=_abridge(losses),
-                    feeders=_abridge(feeders))
+                    feeders=_abridge(feeders), unchecked=_abridge(unchecked))
 
     def _lacks_workers(self, gap: Gap) -> bool:
         """Returns whether the gap leads to worker processes whose state only a script's savepoint has."""
