@@ -62,6 +62,9 @@ def step(rank, number):
     if not cell or not cell.ranks:
         return
     keeper.queue.wait_until_durable(keeper.queue.seq, 60)
+    timers = getattr(sys.modules.get("reitos.state.common.timers"), "timers", None)
+    if hasattr(timers, "further_steps_s"):  # a further step would wait here for a savepoint
+        timers.set(further_steps_s=0)
     stop = _read_stop(number)
     _barrier(cell, f"before {number}")
     if stop and rank == 1:

@@ -16,6 +16,10 @@ from reitos.autosave import service
 from reitos.autosave.files.rewind import Rewind
 from reitos.kernel import current
 from reitos.script.ranks.rank import RankProcess
+from reitos.state.common.timers import timers
+
+# step() would wait for a savepoint in a further step. So a job has either those, or the saves of step().
+timers.set(further_steps_s=float(os.environ.get("FURTHER_STEPS_S", "0")))
 
 
 def _find_victim(victim):
@@ -67,6 +71,9 @@ def _wait(condition):
 def step(saves):
     """Call it on all ranks, in each step. With `saves`, they do so at their next boundaries."""
     _pass("step")
+    if timers.further_steps_s:  # all ranks wait for the stop in their fifth step, and save only there
+        saves = os.environ["FIRST_ATTEMPT"] == "0" and current.keeper.moments.count("step") == 5
+        _wait(lambda: not saves or service._active.schedule.urgent)
     if not saves:
         return
     cell, queue = service._active, current.keeper.queue

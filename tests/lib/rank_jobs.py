@@ -84,6 +84,57 @@ def train(folder):
     held.close()
     finish(folder, net)
 '''
+TRAINER = '''
+from transformers import Trainer, TrainerCallback, TrainingArguments
+
+class Model(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.net = make_net()
+
+    def forward(self, x, labels):
+        return {"loss": (self.net(x) - labels).square().mean()}
+
+class Record(TrainerCallback):
+    def on_step_end(self, args, state, control, model, **others):
+        record(args.output_dir, state.global_step - 1, model.net[0].weight.detach().sum())
+
+def train(folder):
+    arguments = TrainingArguments(folder, use_cpu=True, ddp_backend="gloo", per_device_train_batch_size=4,
+                                  gradient_accumulation_steps=2, num_train_epochs=3, learning_rate=0.01,
+                                  save_strategy="no", report_to=[], disable_tqdm=True)
+    rows = [{"x": x, "labels": y} for x, y in make_data(6)]
+    trainer = Trainer(Model(), arguments, train_dataset=rows, callbacks=[Record()])
+    trainer.train()
+    assert isinstance(trainer.model_wrapped, nn.parallel.DistributedDataParallel)
+    finish(folder, trainer.model)
+'''
+LIGHTNING = '''
+import lightning
+
+class Model(lightning.LightningModule):
+    def __init__(self, folder):
+        super().__init__()
+        self.net, self.folder = make_net(), folder
+
+    def training_step(self, batch, index):
+        loss = (self.net(batch[0]) - batch[1]).square().mean()
+        self.log("loss", loss, sync_dist=True, on_epoch=True)
+        return loss
+
+    def on_train_batch_end(self, outputs, batch, index):
+        record(self.folder, self.global_step - 1, outputs["loss"])
+
+    def configure_optimizers(self):
+        return torch.optim.AdamW(self.parameters(), 0.01)
+
+def train(folder):
+    model = Model(folder)
+    trainer = lightning.Trainer(accelerator="cpu", devices=3, strategy="ddp", max_epochs=3, logger=False,
+                                enable_checkpointing=False, enable_progress_bar=False)
+    trainer.fit(model, DataLoader(make_data(6), 8, shuffle=True))
+    finish(folder, model)
+'''
 
 
 class RankJob(Cli):

@@ -249,6 +249,7 @@ enum kept keeping_keep(const struct endangered *file, char kept[AUDIT_PATH_MAX])
         make_mark(copied);
     if (outcome != NOT_KEPT)
         return outcome;
+    audit_before_irreversible();
     *kept = '\0';
     bool is_lost = file->kind != AUDIT_UPDATE && !exists(copied); /* or another process was first */
     return is_lost && is_result(file) ? RESULT_NOT_KEPT : NOT_KEPT;

@@ -17,6 +17,7 @@
 
 #define SEEN_SLOTS (1U << 20)
 #define EVENT_WORDS (1U << 25) /* 256 MiB, allocated only as they are used */
+#define GUARD_START_S 20
 #define FNV_PRIME 0x100000001b3ULL
 #define THREAD_LOCAL __attribute__((tls_model("initial-exec"))) _Thread_local
 
@@ -37,6 +38,8 @@ struct log {
 };
 
 static struct log *shared;
+static void (*guard_function)(void);
+static _Atomic pid_t guarded_pid; /* stored last */
 static THREAD_LOCAL int thread_paused;
 static THREAD_LOCAL uint64_t thread_tag;
 
@@ -48,6 +51,20 @@ bool audit_is_paused(void)
 bool audit_is_active(void)
 {
     return shared && !thread_paused;
+}
+
+void reitos_audit_guard(void (*guard)(void))
+{
+    guard_function = guard;
+    guarded_pid = getpid();
+}
+
+void audit_before_irreversible(void)
+{
+    if (!guarded_pid || guarded_pid != getpid() || thread_paused)
+        return;
+    alarm(GUARD_START_S);
+    guard_function();
 }
 
 /* A data loader opens the same files in every epoch. An evicted slot only costs a duplicate. */

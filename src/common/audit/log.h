@@ -46,9 +46,15 @@ bool audit_is_active(void);
 bool audit_is_paused(void); /* in the calling thread; see reitos_audit_pause() */
 /* The value of `name` in the NULL-terminated `env`, or NULL. */
 const char *audit_find_variable(char *const *env, const char *name);
+/* Calls the guard, if this very process has set one. It is then not safe in a signal handler. */
+void audit_before_irreversible(void);
 
 /* The functions below are called through ctypes. */
 
+/* Has `guard` called, in the acting thread, before each connection, datagram, program, and change
+ * to a file that cannot be kept. It may end the process, and must first cancel a pending alarm():
+ * that ends a process whose guard waits for the GIL for ever. Forks do not inherit the guard. */
+AUDIT_EXPORT void reitos_audit_guard(void (*guard)(void));
 /* Maps the log at `path`. Returns 0 or an errno value. Call once, before recording starts. */
 AUDIT_EXPORT int reitos_audit_attach(const char *path);
 /* The address of the first event, or NULL without a log. */

@@ -50,6 +50,8 @@ static int format_own_address(int fd, char text[ADDRESS_MAX])
 static void record_address(enum audit_kind kind, int fd, const void *address, socklen_t len)
 {
     char text[ADDRESS_MAX];
+    if (address)
+        audit_before_irreversible();
     if (address && audit_is_active() && format_address(address, len, text))
         audit_record_text(kind, text, fd);
 }

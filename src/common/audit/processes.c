@@ -101,6 +101,7 @@ bool children_want_library(struct child_program program, struct child_environmen
     char path[PATH_MAX];
     if (!program.path || !program_file_find(program, path, record_miss))
         return false;
+    audit_before_irreversible();
     bool can_load = program_file_can_load(path, e->library);
     audit_record_path(AUDIT_EXECUTE, AT_FDCWD, path);
     if (!can_load || !child_environment_find(e->given, AUDIT_ENV_LOG))

@@ -13,12 +13,13 @@ from cli import BUILD, PYTHON
 from hpc import needs_slurm
 from rank_jobs import DDP, HEADER, RANK_FROM_TASK
 from slurm import Slurm
-from verification_lines import other_lines
+from verification_lines import other_lines, verifications_in
 from waiting import scaled, wait_until
 
 pytestmark = [pytest.mark.extended, needs_slurm, pytest.mark.timeout(1800)]
 
 # In place of rank_cues.py: while .cache/.hold exists, an attempt waits to be stopped in its fourth step.
+# It takes no further steps, so that each step is printed once.
 CUES = '''
 import os, time
 
@@ -27,6 +28,8 @@ def step(saves):
         return
     from reitos.autosave import service
     from reitos.kernel import current
+    from reitos.state.common.timers import timers
+    timers.set(further_steps_s=0)
     passed = vars(current.keeper).setdefault("steps", [])  # a savepoint would restore a global of this module
     passed.append(None)
     if len(passed) == 4:
@@ -62,7 +65,6 @@ for step in range(6000):
     print("step", step, total, flush=True)
     time.sleep(0 if os.path.exists(".cache/.go") else 0.1)
 '''
-FURTHER_STEPS = 8  # at most, after the savepoint of a stop; the next allocation repeats them
 PREEMPTION = '''
 PreemptType=preempt/partition_prio
 PreemptMode=CANCEL
@@ -143,9 +145,14 @@ class Counting:
         lines = self.read(name).splitlines()
         print(*(line for line in lines if not line.startswith("step")), sep="\n")
         totals = itertools.accumulate(step * step for step in range(6000))
+        expected = [f"step {step} {total}" for step, total in enumerate(totals)]
         printed = [line for line in lines if line.startswith("step")]
-        assert list(dict.fromkeys(printed)) == [f"step {step} {total}" for step, total in enumerate(totals)]
-        assert len(printed) <= 6000 + FURTHER_STEPS * notices.count("reitos: Continuing")
+        if notices:  # the further steps appear twice in a row, and the second allocation has verified them
+            [result] = verifications_in(lines)
+            further = int(re.search(r"Verified: the (\d) repeated steps match", result)[1])
+            end = next(index for index, line in enumerate(printed) if line != expected[index])
+            expected[end:end] = expected[end - further:end]
+        assert printed == expected
         assert find_notices(lines) == notices
 
 

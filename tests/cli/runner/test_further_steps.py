@@ -195,8 +195,30 @@ def test_further_steps_end_before_a_connection(runs, server, call):
     assert "Verified: the repeated step matches." in runs.finish()
 
 
-def test_further_steps_end_before_a_program(runs):
-    assert runs.stop(program("if step == 4: subprocess.run(['touch', 'started'])")) == ALL_STEPS[:5]
+NATIVE_CONNECTION = """
+def connect():
+    libc = ctypes.{}(None)
+    fd = libc.socket(socket.AF_INET, socket.SOCK_STREAM, 0)
+    address = struct.pack('=H', socket.AF_INET) + struct.pack('>H4s8x', {}, socket.inet_aton('127.0.0.1'))
+    assert libc.connect(fd, address, len(address)) == 0
+    libc.close(fd)
+"""
+
+
+@pytest.mark.parametrize("library, way", [("CDLL", "SIGTERM"), ("PyDLL", "pause")], ids=["free", "with-gil"])
+def test_further_steps_end_before_a_native_connection(runs, server, library, way):
+    setup = "import struct" + NATIVE_CONNECTION.format(library, server.getsockname()[1])
+    assert runs.stop(program("if step == 5: connect()", setup), way) == ALL_STEPS[:6]
+    with pytest.raises(BlockingIOError):
+        server.accept()
+    runs.finish()
+    server.accept()[0].close()
+
+
+@pytest.mark.parametrize("call", ["subprocess.run(['touch', 'started'])",
+                                  "ctypes.CDLL(None).system(b'touch started')"], ids=["python", "native"])
+def test_further_steps_end_before_a_program(runs, call):
+    assert runs.stop(program(f"if step == 4: {call}")) == ALL_STEPS[:5]
     assert not (runs.work / "started").exists()
     assert "Not verified: " in runs.finish()
 
@@ -212,10 +234,12 @@ COUNTING = {  # the set-up, the step, and how many steps the first attempt print
     "map": (LARGE + "import mapped", "mapped.count()", 4),
     "open": (LARGE, "if step > 3:\n    with open('counts', 'r+b') as file:\n        count = file.read(1)[0]\n"
                     "        file.seek(0); file.write(bytes([count + 1]))", 5),
+    "native": (LARGE, "if step > 3:\n    fd = ctypes.CDLL(None).open(b'counts', os.O_RDWR)\n"
+                      "    os.pwrite(fd, bytes([os.read(fd, 1)[0] + 1]), 0); os.close(fd)", 5),
 }
 
 
-@pytest.mark.parametrize("name, total", [("map", 20), ("open", 16)])
+@pytest.mark.parametrize("name, total", [("map", 20), ("open", 16), ("native", 16)])
 def test_no_further_step_changes_a_file_that_cannot_return(runs, name, total):
     setup, extra, printed = COUNTING[name]
     (runs.home / "site-packages/mapped.py").write_text(
@@ -259,6 +283,30 @@ def test_step_that_overruns_is_cut_off(runs, way):
     source = program("if step == 4 and is_first(): time.sleep(3600)", holds=f"hold(step == 3, {scaled(1)})")
     assert runs.stop(source, way) in (ALL_STEPS[:5], ALL_STEPS[:4])  # a busy machine makes step 3 look long
     assert "Not verified: " in runs.finish()
+
+
+HALF_WRITTEN = """\
+if step in (2, 4):
+    with open('last.pt', 'wb') as last, open(f'{step}.pt', 'wb') as numbered:
+        last.write(b'%d' % step), last.flush()
+        if step == 4 and is_first(): CUT
+        last.truncate(SIZE), numbered.write(b'whole')
+    os.chmod('last.pt', 0o600)
+    del last, numbered"""
+
+
+@pytest.mark.parametrize("cut, size", [("time.sleep(3600)", 100), ("os.system('true')", 65 << 20)],
+                         ids=["overrun", "large"])
+def test_step_that_is_cut_off_leaves_no_half_written_file(runs, cut, size):
+    extra = HALF_WRITTEN.replace("CUT", cut).replace("SIZE", str(size))
+    runs.stop(program(extra, holds=f"hold(step == 3, {scaled(1)})"))
+    last = runs.work / "last.pt"
+    assert last.read_bytes() == b"2".ljust(size, b"\0")
+    assert last.stat().st_mode & 0o777 == 0o600
+    assert sorted(path.name for path in runs.work.glob("*.pt")) == ["2.pt", "last.pt"]
+    assert "not return" not in runs.finish()
+    assert last.read_bytes() == b"4".ljust(size, b"\0")
+    assert (runs.work / "4.pt").read_bytes() == b"whole"
 
 
 def test_step_that_has_kept_the_stop_waiting_is_the_last(runs):

@@ -150,6 +150,11 @@ def before_update(path: str) -> None:
     getattr(_library, "reitos_audit_before_update", len)(os.fsencode(path))
 
 
+def set_guard(guard: object) -> None:
+    """Has a ctypes function precede native calls that do what no undo reverses. The caller keeps it alive."""
+    getattr(_library, "reitos_audit_guard", id)(guard)
+
+
 def note_workers_event(event: str, args: tuple[object, ...]) -> None:
     """Takes an audit event of a forked worker, whose Python calls only a preloaded library sees by itself."""
     with contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path

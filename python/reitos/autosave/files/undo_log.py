@@ -519,10 +519,10 @@ class UndoLog:
         limit = min(file_prefix.COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes)
         return min(limit, self._bytes_left())
 
-    def has_obstacle(self) -> bool:
-        """Returns whether any file cannot return. The lists are copies, because a thread may add a record."""
-        names, originals = list(self.changes.names.values()), list(self.changes.originals.values())
-        return any(each.obstacle for each in names) or any(each.obstacle for each in originals)
+    def find_obstacles(self) -> set[str]:
+        """Returns why files cannot return, with "" for those that can. Another thread may add a record."""
+        copied: list[Name | Original] = [*self.changes.names.values(), *self.changes.originals.values()]
+        return {each.obstacle for each in copied}
 
     def cannot_copy(self, path: str) -> bool:
         """Whether overwriting the file now would lose content of the savepoint."""

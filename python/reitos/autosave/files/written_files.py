@@ -55,7 +55,7 @@ from reitos.autosave.files.journal import FOR_EVER_NS, Keeping, Observed
 from reitos.autosave.files.later_files import FileNotKept, LaterFiles
 from reitos.autosave.files.nodes import Node, node_at
 from reitos.autosave.files.observer import Observer
-from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, Changes
+from reitos.autosave.files.records import IGNORED, OTHER_WRITER, UNOBSERVED, UNSEEN_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind, TakenBack, shown
 from reitos.autosave.files.series import Series
 from reitos.autosave.files.stored import Written
@@ -109,7 +109,7 @@ class WrittenFiles:
         self.data = os.path.realpath(os.path.dirname(os.path.dirname(state_socket)))
         self._root = os.path.join(self.data, "undo")
         self._timer, self._log_error = timer, notices.log_error
-        self.lineage, self._has_one_lineage = "", False
+        self.lineage, self.has_one_lineage = "", False
         self.ranks: Ranks | None = None
         self.guard: Callable[[Change, Callable[[str], bool]], None] | None = None  # see checks/fork_guard.py
         self.stop: BaseException | None = None  # set by that guard, if a change that it forbids was attempted
@@ -156,11 +156,11 @@ class WrittenFiles:
     def keep_logs_in(self, folder: str) -> None:
         """Instead of the data folder. Call it before the first cell."""
         os.makedirs(folder, 0o700, exist_ok=True)
-        self._root, self._has_one_lineage = os.path.realpath(folder), True  # whose ID may differ between hosts
+        self._root, self.has_one_lineage = os.path.realpath(folder), True  # whose ID may differ between hosts
         self._space.cells = glob.escape(self._root) + "/*"
 
     def _lineage_folder(self) -> str:
-        return self._root if self._has_one_lineage else os.path.join(self._root, self.lineage)
+        return self._root if self.has_one_lineage else os.path.join(self._root, self.lineage)
 
     def _cell_folder(self, source: str) -> str:
         cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
@@ -176,8 +176,36 @@ class WrittenFiles:
         return bool(self._logs)
 
     def has_obstacle(self) -> bool:
-        """Returns whether a log has met a file that it cannot return, or is about to let one be changed."""
-        return any(log.has_obstacle() for log in list(self._logs))
+        """Returns whether a log has met a file that it cannot return, or is about to let one be changed.
+
+        To one rank's log, the other ranks look like foreign writers. They are none once the logs are merged.
+        """
+        harmless = {"", OTHER_WRITER, UNSEEN_WRITER} if self.ranks else {""}
+        return any(log.find_obstacles() - harmless for log in list(self._logs))
+
+    def take_back(self, paths: set[str]) -> None:
+        """Puts the savepoint's files in the place of half-written ones, and removes those that are new.
+
+        A file that is only appended to stays, and so does a database, which has a journal. The writer keeps
+        its descriptor, which then leads to no name. The logs record all this as the run's own changes.
+        For any thread. Raises OSError.
+        """
+        with self._refreshed():
+            log = self._logs[-1]
+            for path in paths & log.changes.names.keys():
+                name = log.changes.names[path]
+                original = log.changes.original_of(path)
+                kept = (original.copy or original.link) if original else ""
+                is_appended = not kept and log.changes.living_original(node_at(path))
+                if name.obstacle or name.is_database or is_appended:
+                    continue
+                self._record(Change(events.REMOVE, path))
+                os.unlink(path)
+                if original and original.copy:
+                    shutil.copyfile(os.path.join(log.folder, kept), path)
+                    os.chmod(path, original.node.mode)
+                elif kept:
+                    os.link(os.path.join(log.folder, kept), path)
 
     def find_log(self, name: str) -> str | None:
         """Returns the folder of a savepoint's undo log, if this host has it."""
@@ -212,7 +240,7 @@ class WrittenFiles:
 
         name = self.lineage if self.lineage not in ("", "unnamed") else f"process-{self._pid}"
         folder = os.path.join(self.data, "writes", name)
-        if self._has_one_lineage:  # another host may continue the run
+        if self.has_one_lineage:  # another host may continue the run
             folder = os.path.join(self._root, ".writes", "run")
         if self.observer.journal is None or self.observer.journal.folder != folder:
             self.observer.attach(folder, ForkClaims(self._lineage_folder()).folder)

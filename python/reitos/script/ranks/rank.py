@@ -609,6 +609,8 @@ class RankProcess:
         self._agreed, self._is_open = board, False
         self._may_stop_tracing = True
         self._cell.schedule.pausing = board.is_pause
+        if board.is_pause and not self._cell.schedule.urgent:
+            self._cell.further_steps.allow(math.inf)
         self._cell.durability.follow_ranks(board.defers, board.plan == REPLACE, self._taken_at.get(board.keep))
         self._taken_at = {name: at for name, at in self._taken_at.items() if name in self._stock}
         self._protect(board.keep)
@@ -793,11 +795,11 @@ class RankProcess:
             return ""
         return self._obstacle or self._cell.execution.obstacle or message("pause-ranks-unsaved")
 
-    def exchange_for_pause(self, topic: str, value: object) -> list[Any]:
+    def exchange_for_pause(self, topic: str, value: object, seconds: float = CAPTURE_S) -> list[Any]:
         """Returns the values of all ranks, with None for any that is late or cannot be reached."""
         assert self._meeting
         try:
-            return self._meeting.exchange(f"pause {self._saved_round} {topic}", value, CAPTURE_S)
+            return self._meeting.exchange(f"pause {self._saved_round} {topic}", value, seconds)
         except OSError as error:
             if not self._has_left:  # otherwise a faster rank has ended the launcher
                 self._lose_store(error)
@@ -811,6 +813,15 @@ class RankProcess:
                 self._meeting.decline(f"pause {self._saved_round} vote")
 
     # ---- ending ----
+
+    def agree_on_further_steps(self, ties: list[str], seconds: float) -> bool:
+        """Implements execution.Ranks. A socket is no tie if it leads to a rank, or to the job's store."""
+        from reitos.state.idling.sockets import list_places
+        votes = self.exchange_for_pause("further steps", [ties, list_places()], seconds)
+        if None in votes or not self._undo.hosts.shared:  # the hosts could not return each other's files
+            return False
+        own = {str(self._job.port)}.union(*(places for _, places in votes))
+        return all(own.issuperset(theirs) for theirs, _ in votes)
 
     def _stop_too(self) -> None:
         """SIGTERM may reach another host, or a child, later. A rank that ran on would block in a collective."""

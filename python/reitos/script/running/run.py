@@ -520,7 +520,6 @@ class Run:
                 self._time_limit.follow(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
-            cell.further_steps.has_shared_logs = os.path.isdir(undo_folder.path_of(self._file))
             cell.further_steps.securing.subscribe(self.secure_savepoint)
             cell.witness.differed.subscribe(self._on_difference)
         self.has_continued = found is not None

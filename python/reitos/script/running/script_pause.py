@@ -208,7 +208,7 @@ class ScriptPause(PauseAnswer):
             self.refuse(refusal)
         elif any(each["is_wanted"] for each in votes):
             self._begin_stop(cell)
-            self._stop()
+            cell.further_steps.exit_after(self._stop)
 
     # ---- step 3 ----
 

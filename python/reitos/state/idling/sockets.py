@@ -30,6 +30,11 @@ class OpenSocket(NamedTuple):
     what: str
     is_server: bool  # it accepts connections from the network
 
+    @property
+    def place(self) -> str:
+        """The port or path with which `what` ends: that of the peer, if there is one."""
+        return self.what.rpartition(":")[2]
+
 
 def is_gpu_socket(address: str) -> bool:
     """Returns whether the address is that of the CUDA driver, its Multi-Process Service, or the gate."""
@@ -59,6 +64,16 @@ def _place_of(connection: socket.socket) -> str:
     if connection.family in NETWORKS:
         return str(connection.getsockname()[1])
     return describe_end(connection.getsockname)
+
+
+def list_places() -> list[str]:
+    """Returns the port or path of each socket of this process. Raises OSError."""
+    places = []
+    for fd, status in descriptor_origins.descriptors():
+        if stat.S_ISSOCK(status.st_mode):
+            with socket.socket(fileno=os.dup(fd)) as connection:
+                places.append(_place_of(connection))
+    return places
 
 
 def _has_ended(connection: socket.socket) -> bool:

@@ -10,21 +10,27 @@ The normal path:
 It ends sooner, in the middle of a step, before anything that continuing could not undo or that a stop must not
 run: a change to a file that is too large to copy, a connection, a program, or the code after the loop, whether
 an exception leads there or not. It also ends if a step outlasts the time. No `finally` block outside the loop
-runs, as at the savepoint.
+runs, as at the savepoint. An audit hook announces the acts of Python code, and the preloaded library those of
+native code. A file that the steps have opened and not yet closed returns to the savepoint at once, because the
+user may read it without ever continuing.
 
 Some runs take no further steps:
 
 - A notebook on a server may continue on a host that has its files but not its undo log. So may a mirrored run,
   unless it keeps that log beside its run file (script/common/undo_folder.py).
 - A paused notebook keeps its process, in which the steps would advance the very state that no savepoint holds.
-- A rank that ended early would fail the others in a collective.
+
+Ranks take the steps only if all of them can. Each then ends its steps by itself, but keeps its process until
+all have, so that no collective fails. One that waits in a collective for such a rank is cut off by its timer.
 """
 
 from __future__ import annotations
 
 import ast
+import ctypes
 import math
 import os
+import signal
 import stat
 import sys
 import threading
@@ -34,6 +40,7 @@ from collections.abc import Callable
 
 from reitos import _state
 from reitos.autosave.checking.witness.service import Witnessing
+from reitos.autosave.files import events, journal, other_writers
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
 from reitos.autosave.frames.watcher import RAISE, RETURN, Exits
@@ -56,18 +63,20 @@ JOBLIB_POOL = "joblib.externals.loky.reusable_executor"  # its idle workers may 
 AUDIT = Patch("An audit hook", "Ends a stopping run before its further steps connect or start a program.")
 
 
-def _has_outside_ties() -> bool:
-    """Returns whether a connection is open or a program is running. Using either raises no audit event."""
+def _find_ties() -> list[str]:
+    """Returns the places of open sockets, and the running programs. Using either raises no audit event."""
     from reitos.state.idling import activity, sockets
     from reitos.state.objects import workers
+    ties = activity.ProcessActivity({}).children({*workers.find_idle().pids, *other_writers.ranks})
     if getattr(sys.modules.get(JOBLIB_POOL), "_executor", None):
-        return True
+        ties.append(JOBLIB_POOL)
     census = sockets.Sockets(())
     census.pooled = set()  # the next request would reuse an idle connection
     for fd, status in descriptor_origins.descriptors():
-        if stat.S_ISSOCK(status.st_mode) and not descriptor_origins.is_hosts(fd, status) and census.examine(fd):
-            return True
-    return bool(activity.ProcessActivity({}).children(workers.find_idle().pids))
+        if stat.S_ISSOCK(status.st_mode) and not descriptor_origins.is_hosts(fd, status):
+            if found := census.examine(fd):
+                ties.append(found.place)
+    return ties
 
 
 def _find_exits(levels: list[Level]) -> Exits:
@@ -89,13 +98,14 @@ class FurtherSteps:
         self._context = context
         self._witness = witness
         self.securing: Event[[]] = Event()  # a script waits for its store and its mirror
-        self.has_shared_logs = False  # any host that has the run's files has its undo logs too
         self.is_planned = False  # for the savepoint that is being taken, should the process end there
         self.exit: Callable[[], object] | None = None  # from exit_after() until the process starts to end
         self._asked_at = self._deadline = -math.inf  # monotonic
         self._seconds = 0.0  # for the steps
         self._pid = os.getpid()
         self._ending = threading.RLock()
+        self._held_files: set[str] | None = None  # open for writing at the savepoint; None before the steps
+        self._guard = ctypes.CFUNCTYPE(None)(self._on_native_act)
 
     def allow(self, deadline: float) -> None:
         """Announces a stop that must be over when time.monotonic() is `deadline`. For any thread."""
@@ -107,9 +117,9 @@ class FurtherSteps:
 
     def _is_eligible(self) -> bool:
         execution = self._context.execution
-        if not execution.origin or execution.origin.get("of_cell") or execution.ranks:
+        if not execution.origin or execution.origin.get("of_cell"):
             return False
-        if execution.files.is_mirrored and not self.has_shared_logs:
+        if execution.files.is_mirrored and not execution.files.has_one_lineage:  # see keep_logs_in()
             return False
         if self._context.schedule.parking:  # it has lost its GPU
             return False
@@ -122,13 +132,13 @@ class FurtherSteps:
             return
         self.exit = exit_process
         schedule = self._context.schedule
-        schedule.urgent = schedule.pausing = False
         schedule.is_held = True
         try:
             sender.wait(self._deadline)
-            self.securing.emit()
+            self.securing.emit()  # a rank waits for the others here, but only while the stop is urgent
+            schedule.urgent = schedule.pausing = False
             self._seconds = min(timers.further_steps_s, TIME_SHARE * (self._deadline - time.monotonic()))
-            if self._seconds <= 0 or self._context.execution.files.has_obstacle() or _has_outside_ties():
+            if not self._may_start():
                 self._end()
         except BaseException:
             self._context.notices.log_error("cannot take further steps")
@@ -136,9 +146,20 @@ class FurtherSteps:
         timer = self._context.host.timer
         timer.call_soon(timer.call_later, 2 * self._seconds, self._on_overrun)
 
+    def _may_start(self) -> bool:
+        execution = self._context.execution
+        ties = _find_ties()
+        if self._seconds <= 0 or execution.files.has_obstacle():
+            ties.append("an obstacle")
+        if execution.ranks:
+            return execution.ranks.agree_on_further_steps(ties, self._seconds)
+        return not ties
+
     def start(self, levels: list[Level]) -> None:
         """Records the steps that follow this boundary."""
         AUDIT.install(sys.addaudithook, self._on_event)
+        journal.set_guard(self._guard)
+        self._held_files = events.open_for_writing()
         self._witness.is_thorough = True
         recorder = self._witness.after_savepoint(levels)
         if not recorder or not recorder.end_with(_find_exits(levels), self._seconds, self._end):
@@ -155,10 +176,26 @@ class FurtherSteps:
         if not is_loaders:
             self._end()
 
+    def _on_native_act(self) -> None:
+        """Precedes the call, in the thread that makes it. That thread need not have a Python frame."""
+        signal.alarm(0)
+        caller = sys._getframe().f_back
+        if not caller or caller.f_globals.get("__name__") != WORKERS_MODULE:
+            self._end()
+
     def _on_overrun(self) -> None:
         """Prefers the main thread, which then cannot run on while the process ends. For the timer's thread."""
         _state.call_in_main_thread(self._end)
         self._context.host.timer.call_later(NATIVE_CALL_S, lambda: self._end() if self.exit else None)
+
+    def _wind_up(self, unfinished: set[str]) -> None:
+        """Takes back the files that are being written, and waits until no rank takes a step. For any thread."""
+        execution = self._context.execution
+        try:
+            execution.files.take_back(unfinished)
+        finally:
+            if execution.ranks:  # the slowest is cut off after twice the time
+                execution.ranks.exchange_for_pause("last step", True, 3 * self._seconds)
 
     def _end(self) -> None:
         """Ends the process. Any other thread that calls it waits for that, and a nested call returns."""
@@ -166,6 +203,13 @@ class FurtherSteps:
             return
         with self._ending:
             exit_process, self.exit = self.exit, None
-            if exit_process:
-                exit_process()
-                time.sleep(SIGNAL_WAIT_S)
+            if not exit_process:
+                return
+            _state.call_in_main_thread(self._end)  # where it waits, if this is another thread
+            try:
+                if self._held_files is not None:
+                    self._wind_up(events.open_for_writing() - self._held_files)
+            except Exception:
+                self._context.notices.log_error("cannot end the further steps in order")
+            exit_process()
+            time.sleep(SIGNAL_WAIT_S)

@@ -166,6 +166,12 @@ class Ranks(Protocol):
     def agree_to_load(self, is_last: bool) -> bool:
         """Returns whether all ranks end their set-up here. If not, raises NotResumable at the last loop."""
 
+    def agree_on_further_steps(self, ties: list[str], seconds: float) -> bool:
+        """Returns whether all ranks go on after their last savepoint. All that ask within `seconds` agree."""
+
+    def exchange_for_pause(self, topic: str, value: object, seconds: float) -> list[Any]:
+        """Waits for the values of all ranks, during any stop. A late rank's is None."""
+
     def can_save(self) -> bool:
         """Returns whether all ranks may still take a savepoint."""
 
