@@ -37,11 +37,9 @@ int background_claim(struct background *b, struct gw *gw, struct err *e)
 /* Kernels without a proxy, such as those of `reitos run`, also save through this daemon. */
 bool background_has_awake_kernels(const struct gw *gw)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        if (json_get_int(container_of(it, struct kernel, link)->model, "pid", 0))
+    list_foreach_entry(struct kernel, kernel, kernels_list(gw), link)
+        if (json_get_int(kernel->model, "pid", 0))
             return true;
-    }
     return false;
 }
 

@@ -112,9 +112,7 @@ static void put_kernels(const struct gw *gw, struct buf *b)
 {
     autojson json_t *by_type = json_object();
     autojson json_t *by_state = json_object();
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         const char *type = json_get_str(k->model, "name", "");
         const char *state = json_get_str(k->model, "state", "starting"); /* also "asleep" */
         json_object_set_new(by_type, type, json_integer(json_get_int(by_type, type, 0) + 1));

@@ -86,7 +86,8 @@ void mirror_api_stop(struct mirror_api *api)
 {
     if (!api)
         return;
-    list_foreach(it, &flushes) finish_flush(container_of(it, struct flush, link));
+    list_foreach_entry(struct flush, flush, &flushes, link)
+        finish_flush(flush);
     meta_unwatch(api->watch);
     free(api);
 }

@@ -18,9 +18,7 @@ static bool is_absolute_path(const char *path)
 static void rename_in_kernels(struct gw *gw, const char *from, const char *to)
 {
     size_t length = strlen(from);
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         json_t *annotation = json_object_get(k->model, "annotation");
         const char *path = json_get_str(annotation, "notebook", "");
         if (!k->host->shim || strncmp(path, from, length) != 0 ||

@@ -200,11 +200,8 @@ static void on_fetched(void *arg, const struct err *e)
     }
     turn->store = api->gw->store;
     turn->kernels = json_array();
-    list_foreach(it, kernels_list(api->gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(api->gw), link)
         json_array_append_new(turn->kernels, json_deep_copy(k->model));
-    }
     loop_work(api->gw->loop, find_answer, on_answered, api);
 }
 

@@ -84,9 +84,8 @@ static bool has_unattended_cells(const struct daemon *d)
 {
     if (!d->gw.kernels || !shimc_has_standby(&d->conf))
         return false;
-    list_foreach(it, kernels_list(&d->gw))
-    {
-        const json_t *model = container_of(it, struct kernel, link)->model;
+    list_foreach_entry(struct kernel, kernel, kernels_list(&d->gw), link) {
+        const json_t *model = kernel->model;
         if (json_get_int(model, "running_seq", 0) || json_get_int(model, "waiting", 0))
             return auto_continue_is_on(d->conf.auto_continue);
     }

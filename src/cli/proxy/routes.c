@@ -105,9 +105,7 @@ int routes_get(const struct routes *r, const char *msg_id, struct slice *ret)
 
 static int is_blocked(const struct routes *r, const struct route *x)
 {
-    list_foreach(it, &r->ages)
-    {
-        const struct route *o = container_of(it, struct route, age);
+    list_foreach_entry(const struct route, o, &r->ages, age) {
         if (o == x)
             break;
         if (o->blocks && o->len == x->len && !memcmp(o->identity, x->identity, x->len))
@@ -130,9 +128,7 @@ struct jmsg *routes_release(struct routes *r)
 {
     if (!r->nheld)
         return NULL;
-    list_foreach(it, &r->ages)
-    {
-        struct route *x = container_of(it, struct route, age);
+    list_foreach_entry(struct route, x, &r->ages, age) {
         if (!x->held || is_blocked(r, x))
             continue;
         r->nheld--;

@@ -39,7 +39,8 @@ static void drop(struct output_widget *o)
 struct nbcapture *nbcapture_free(struct nbcapture *c)
 {
     if (c) {
-        list_foreach(it, &c->all) drop(container_of(it, struct output_widget, link));
+        list_foreach_entry(struct output_widget, widget, &c->all, link)
+            drop(widget);
         free(c);
     }
     return NULL;
@@ -47,12 +48,9 @@ struct nbcapture *nbcapture_free(struct nbcapture *c)
 
 static struct output_widget *find(struct nbcapture *c, const char *id)
 {
-    list_foreach(it, &c->all)
-    {
-        struct output_widget *o = container_of(it, struct output_widget, link);
+    list_foreach_entry(struct output_widget, o, &c->all, link)
         if (strcmp(o->id, id) == 0)
             return o;
-    }
     return NULL;
 }
 
@@ -107,9 +105,7 @@ static void update_displays(struct nbcapture *c, const struct jmsg *m)
     if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", "");
-    list_foreach(it, &c->all)
-    {
-        struct output_widget *o = container_of(it, struct output_widget, link);
+    list_foreach_entry(struct output_widget, o, &c->all, link) {
         if (nb_cell_update_display(o->fold, id, json_object_get(content, "data"),
                                    json_object_get(content, "metadata")))
             o->unput = o->untold = 1;
@@ -139,9 +135,7 @@ int nbcapture_feed(struct nbcapture *c, struct jmsg *m)
 
 void nbcapture_put(struct nbcapture *c)
 {
-    list_foreach(it, &c->all)
-    {
-        struct output_widget *o = container_of(it, struct output_widget, link);
+    list_foreach_entry(struct output_widget, o, &c->all, link) {
         json_t *state = nb_widgets_state(c->widgets, o->id);
         if (o->unput && state)
             json_object_set_new(state, "outputs", json_deep_copy(nb_cell_outputs(o->fold)));
@@ -151,9 +145,7 @@ void nbcapture_put(struct nbcapture *c)
 
 json_t *nbcapture_news(struct nbcapture *c)
 {
-    list_foreach(it, &c->all)
-    {
-        struct output_widget *o = container_of(it, struct output_widget, link);
+    list_foreach_entry(struct output_widget, o, &c->all, link) {
         if (!o->untold)
             continue;
         o->untold = 0;

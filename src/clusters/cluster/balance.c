@@ -29,9 +29,7 @@ static struct kernel *idlest(const struct gw *gw)
 {
     struct kernel *found = NULL;
     int64_t since = sys.wall_us() - IDLE_US;
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         if (k->leaving && !k->host->name)
             return NULL;
         if (k->host->name || !strcmp(kernel_state(k), "busy") || k->last_activity_us > since ||

@@ -40,12 +40,9 @@ void cell_target_settle(struct kernel *k)
 
 static bool is_claimed_by_other(const struct kernel *k, const struct host *host)
 {
-    list_foreach(it, kernels_list(k->gw))
-    {
-        const struct kernel *other = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, other, kernels_list(k->gw), link)
         if (other != k && other->claims == host && sys.mono_us() < other->claims_until_us)
             return true;
-    }
     return false;
 }
 

@@ -53,12 +53,9 @@ struct cluster {
 
 static struct host *host_of(const struct cluster *c, const char *name)
 {
-    list_foreach(it, kernels_hosts(c->gw))
-    {
-        struct host *h = container_of(it, struct host, link);
+    list_foreach_entry(struct host, h, kernels_hosts(c->gw), link)
         if (!strcmp(h->name, name))
             return h;
-    }
     return NULL;
 }
 
@@ -66,9 +63,7 @@ static void connect_hosts(void *arg)
 {
     struct cluster *c = arg;
     int left = 0;
-    list_foreach(it, kernels_hosts(c->gw))
-    {
-        struct host *h = container_of(it, struct host, link);
+    list_foreach_entry(struct host, h, kernels_hosts(c->gw), link) {
         autofree char *folder = node_folder(c->node, h->name);
         struct shimc_conf sc = {.data = folder, .role = "guest"};
         if (!h->shim && node_is_up(c->node, h->name) &&
@@ -85,7 +80,8 @@ static void on_up(void *arg, const char *name)
     struct cluster *c = arg;
     cluster_host(c->gw, name);
     connect_hosts(c);
-    list_foreach(it, kernels_list(c->gw)) cluster_listen(container_of(it, struct kernel, link));
+    list_foreach_entry(struct kernel, kernel, kernels_list(c->gw), link)
+        cluster_listen(kernel);
     takeover_look(c->takeover);
     copies_look(c->copies);
     room_look(c->room);
@@ -196,9 +192,7 @@ static json_t *load(void *arg)
     json_int_t kernels = 0, busy = 0, under_replicated = 0;
     int64_t used_us = c->gw->started_us; /* when a kernel here did something */
     json_t *destinations = json_object();
-    list_foreach(it, kernels_list(c->gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(c->gw), link) {
         if (k->host->name)
             continue;
         kernels++;
@@ -346,9 +340,7 @@ static const char *of_kernel(struct gw *gw, const char *id, size_t len)
 /* The node of a kernel with a session whose `key` is `value`; NULL: this one, or none. */
 static const char *of_session(struct gw *gw, const char *key, const char *value, int *ret_found)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         size_t i;
         json_t *s;
         json_array_foreach(kernel_sessions(k), i, s)
@@ -885,9 +877,7 @@ void cluster_end(struct gw *gw)
     loop_timer_stop(c->retry);
     takeover_free(c->takeover);
     node_close(c->node);
-    list_foreach(it, kernels_hosts(gw))
-    {
-        struct host *h = container_of(it, struct host, link);
+    list_foreach_entry(struct host, h, kernels_hosts(gw), link) {
         if (h->shim)
             shimc_close(h->shim);
         h->shim = NULL;

@@ -58,12 +58,9 @@ static void on_head(void *arg, const struct err *e, struct head *h)
 
 static struct kernel *not_done(const struct copies *c)
 {
-    list_foreach(it, kernels_list(c->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(c->gw), link)
         if (!k->host->name && k->copied_us < c->since)
             return k;
-    }
     return NULL;
 }
 
@@ -109,9 +106,7 @@ static void retry_under_replicated(void *arg)
     int found = 0;
     if (c->kid || c->timer || node_is_isolated(cluster_node(c->gw)))
         return;
-    list_foreach(it, kernels_list(c->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(c->gw), link) {
         if (k->under_replicated) {
             k->copied_us = -1; /* before any pass */
             found = 1;

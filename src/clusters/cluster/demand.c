@@ -35,9 +35,8 @@ static void get_demand(struct gw *gw, struct http_req *r, const char *const *p)
     (void)p;
     json_t *cells = json_array();
     autojson json_t *nodes = gw->cluster ? node_list(cluster_node(gw)) : NULL;
-    list_foreach(it, kernels_list(gw))
-    {
-        json_t *cell = nodes ? waiting_cell(container_of(it, struct kernel, link), nodes) : NULL;
+    list_foreach_entry(struct kernel, kernel, kernels_list(gw), link) {
+        json_t *cell = nodes ? waiting_cell(kernel, nodes) : NULL;
         if (cell)
             json_array_append_new(cells, cell);
     }

@@ -46,9 +46,7 @@ static struct kernel *next(const struct gw *gw, int64_t since)
 {
     struct kernel *idle = NULL, *works = NULL;
     int go = 0;
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         if (k->host->name)
             continue;
         go += k->leaving && !is_busy(k);
@@ -64,12 +62,9 @@ static struct kernel *next(const struct gw *gw, int64_t since)
 
 static int any_leaves(const struct gw *gw)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link)
         if (!k->host->name && k->leaving)
             return 1;
-    }
     return 0;
 }
 
@@ -132,9 +127,7 @@ static void ask_running_cells(struct draining *d)
         sys.mono_us() - d->asked_us < AGAIN_US)
         return;
     d->asked_us = sys.mono_us();
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         if (k->host->name || !k->leaving || !is_busy(k))
             continue;
         struct question *q = xcalloc(1, sizeof *q);
@@ -307,9 +300,7 @@ static void get_drain(struct gw *gw, struct http_req *r, const char *const *p)
         return;
     }
     json_t *kernels = json_array();
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         if (k->host->name || !gw->drain)
             continue;
         const char *path = shimc_notebook(json_object_get(k->model, "annotation"));

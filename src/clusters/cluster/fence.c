@@ -79,9 +79,7 @@ static void on_timer(void *arg)
     f->checked_us = now;
     if (!f->gw->kernels)
         return;
-    list_foreach(it, kernels_list(f->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(f->gw), link) {
         if (k->host->name || k->claimed || !json_get_bool(k->model, "needs_fence", 0))
             k->owned_us = 0;
         else if (k->owned_us > f->broken_us)

@@ -184,9 +184,7 @@ static void on_time(void *arg)
     json_array_foreach(r->waits, i, cell)
         consider(r->gw, kernels_find(r->gw, json_get_str(cell, "kernel", "")),
                  json_get_str(cell, "need", ""), 0, nodes);
-    list_foreach(it, kernels_list(r->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(r->gw), link) {
         const char *lacks = k->host->name ? "" : json_get_str(k->model, "lacks", "");
         if (*lacks && may_continue(r, k))
             consider(r->gw, k, lacks, 1, nodes);
@@ -274,9 +272,7 @@ static bool leases_gpu(const json_t *room)
 /* Such a kernel has come for a GPU, and may take minutes to restore its state. */
 static bool has_arriving_kernel(const struct gw *gw)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         bool starts = !strcmp(json_get_str(k->model, "state", ""), "starting");
         if (k->coming || (!k->host->name && starts))
             return true;

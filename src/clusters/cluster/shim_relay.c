@@ -194,14 +194,15 @@ static void forward(const struct gw *gw, struct call *c)
 
 static void forward_calls(struct shim_relay *r)
 {
-    list_foreach(it, &r->calls) forward(r->gw, container_of(it, struct call, link));
+    list_foreach_entry(struct call, call, &r->calls, link)
+        forward(r->gw, call);
 }
 
 static json_t *list_kernels(const struct gw *gw)
 {
     json_t *models = json_array();
-    list_foreach(it, kernels_list(gw))
-        json_array_append_new(models, describe(container_of(it, struct kernel, link)));
+    list_foreach_entry(struct kernel, kernel, kernels_list(gw), link)
+        json_array_append_new(models, describe(kernel));
     return json_pack("{s:o}", "kernels", models);
 }
 
@@ -213,11 +214,8 @@ static int take_over(struct proxy *p, const char *kid, const json_t *request, st
         return err_set(e, ERR_GONE, "kernel %.64s has stopped", kid);
     if (!json_is_object(annotation))
         return err_set(e, ERR_INVALID, "own: annotation must be an object");
-    list_foreach(it, &p->relay->proxies)
-    {
-        struct proxy *other = container_of(it, struct proxy, link);
+    list_foreach_entry(struct proxy, other, &p->relay->proxies, link)
         other->owns = other->owns && strcmp(other->kid, kid) != 0;
-    }
     follow(p, kid);
     add_call(p->relay, NULL,
              json_pack("{s:s,s:s,s:O}", "op", "annotate", "k", kid, "annotation", annotation));
@@ -299,12 +297,9 @@ static void close_proxy(struct proxy *p)
     struct shim_relay *r = STEAL(p->relay);
     if (!r)
         return;
-    list_foreach(it, &r->calls)
-    {
-        struct call *c = container_of(it, struct call, link);
+    list_foreach_entry(struct call, c, &r->calls, link)
         if (c->proxy == p)
             c->proxy = NULL;
-    }
     if (p->owns)
         add_call(r, NULL,
                  json_pack("{s:s,s:s,s:s}", "op", "stop", "k", p->kid, "cause", STOP_CRASH));
@@ -363,9 +358,7 @@ static void update(uv_prepare_t *prepare)
 {
     struct shim_relay *r = prepare->data;
     forward_calls(r);
-    list_foreach(it, &r->proxies)
-    {
-        struct proxy *p = container_of(it, struct proxy, link);
+    list_foreach_entry(struct proxy, p, &r->proxies, link) {
         report(r->gw, p);
         if (p->relay)
             outq_flush(&p->out);
@@ -408,10 +401,9 @@ void shim_relay_close(struct shim_relay *r)
 {
     if (!r)
         return;
-    list_foreach(it, &r->proxies) close_proxy(container_of(it, struct proxy, link));
-    list_foreach(it, &r->calls)
-    {
-        struct call *c = container_of(it, struct call, link);
+    list_foreach_entry(struct proxy, proxy, &r->proxies, link)
+        close_proxy(proxy);
+    list_foreach_entry(struct call, c, &r->calls, link) {
         c->relay = NULL;
         if (!c->shim) /* otherwise its answer may still come */
             free_call(c);

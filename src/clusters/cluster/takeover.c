@@ -453,9 +453,7 @@ void takeover_free(struct takeover *t)
     if (!t)
         return;
     loop_timer_stop(t->look);
-    list_foreach(it, &t->contests)
-    {
-        struct contest *c = container_of(it, struct contest, link);
+    list_foreach_entry(struct contest, c, &t->contests, link) {
         list_remove(&c->link);
         c->t = NULL;
         if (c->timer)

@@ -238,9 +238,7 @@ static void on_held(const struct peer *p, const json_t *head)
     int held = !json_get_str(head, "error", NULL);
     if (chunk_id_parse(json_get_str(head, "root", ""), &root) < 0)
         return;
-    list_foreach(it, &p->n->spreads)
-    {
-        struct spread *s = container_of(it, struct spread, link);
+    list_foreach_entry(struct spread, s, &p->n->spreads, link) {
         if (!chunk_id_equal(&s->root, &root))
             continue;
         if (!held)
@@ -303,7 +301,8 @@ void chunks_peer_down(struct peer *p)
     p->chunks = NULL;
     if (p->storing) /* a new link may be open by the time that ends */
         container_of(p->fetches.next, struct fetch, link)->has_lost_link = true;
-    list_foreach(it, &p->n->spreads) answered(container_of(it, struct spread, link), p, 0);
+    list_foreach_entry(struct spread, spread, &p->n->spreads, link)
+        answered(spread, p, 0);
     while (!list_empty(&p->fetches) && !p->storing)
         fetch_end(container_of(p->fetches.next, struct fetch, link), &e);
 }
@@ -423,9 +422,7 @@ static void held_free(struct held *h)
  * published, or never will be. */
 static void keep(struct node *n, const char *kid, struct pull *pull)
 {
-    list_foreach(it, &n->held)
-    {
-        struct held *h = container_of(it, struct held, link);
+    list_foreach_entry(struct held, h, &n->held, link) {
         if (strcmp(h->kid, kid) != 0)
             continue;
         pull_free(h->pull);
@@ -440,12 +437,9 @@ static void keep(struct node *n, const char *kid, struct pull *pull)
 
 void node_let_go(struct node *n, const char *kid)
 {
-    list_foreach(it, &n->held)
-    {
-        struct held *h = container_of(it, struct held, link);
+    list_foreach_entry(struct held, h, &n->held, link)
         if (!strcmp(h->kid, kid))
             held_free(h);
-    }
 }
 
 static void on_fetched(void *arg, const struct err *e, struct pull *pull)
@@ -568,20 +562,15 @@ static int was_tried(const struct search *s, const char *name)
 /* It may be with a node that is not up. */
 static void search_failed(struct search *s)
 {
-    list_foreach(it, &s->n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &s->n->peers, link)
         if (!p->up || !p->chunks)
             err_set(&s->e, ERR_UNAVAILABLE, "no node with a replica of this version is up");
-    }
     s->cb(s->arg, &s->e);
 }
 
 static void search_on(struct search *s)
 {
-    list_foreach(it, &s->n->peers)
-    {
-        struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(struct peer, p, &s->n->peers, link) {
         if (!p->up || !p->chunks || s->ntried == NODE_MAX || was_tried(s, p->name))
             continue;
         s->tried[s->ntried++] = xstrdup(p->name);
@@ -617,7 +606,8 @@ void node_fetch(struct node *n, const struct chunk_id *root, node_cb cb, void *a
 /* The loop has done all work; what others were asked for ends here. */
 void chunks_close(struct node *n)
 {
-    list_foreach(it, &n->peers) chunks_peer_down(container_of(it, struct peer, link));
+    list_foreach_entry(struct peer, peer, &n->peers, link)
+        chunks_peer_down(peer);
     while (!list_empty(&n->held))
         held_free(container_of(n->held.next, struct held, link));
     while (!list_empty(&n->spreads))

@@ -128,12 +128,9 @@ static void round_end(struct round *r)
         return;
     }
     say_trouble(h, &r->e);
-    list_foreach(it, &h->waiters)
-    {
-        struct waiter *w = container_of(it, struct waiter, link);
+    list_foreach_entry(struct waiter, w, &h->waiters, link)
         if (w->begun && !r->e.code && !r->late && !r->more)
             waiter_end(w);
-    }
     plan(h, pause_after(r));
     h->previous_scan_us = r->took_us;
     h->again = 0;
@@ -218,11 +215,9 @@ static void set_head(struct home *h, const struct chunk_id *id, uint64_t revisio
 
 static int others_up(const struct home *h)
 {
-    list_foreach(it, &h->n->peers)
-    {
-        if (container_of(it, struct peer, link)->up)
+    list_foreach_entry(struct peer, peer, &h->n->peers, link)
+        if (peer->up)
             return 1;
-    }
     return 0;
 }
 
@@ -389,7 +384,8 @@ static void scanned(void *arg)
 static void begin(struct home *h)
 {
     struct round *r = h->round;
-    list_foreach(it, &h->waiters) container_of(it, struct waiter, link)->begun = 1;
+    list_foreach_entry(struct waiter, waiter, &h->waiters, link)
+        waiter->begun = 1;
     r->base = h->base;
     r->batch = store_begin(h->n->conf.store);
     work(r, scan, scanned);

@@ -79,12 +79,9 @@ static void pump(struct follower *f, struct stream *s)
 
 static struct stream *stream_of(struct follower *f, const char *kid)
 {
-    list_foreach(it, &f->streams)
-    {
-        struct stream *s = container_of(it, struct stream, link);
+    list_foreach_entry(struct stream, s, &f->streams, link)
         if (!strcmp(s->kid, kid))
             return s;
-    }
     return NULL;
 }
 
@@ -120,7 +117,8 @@ static int on_wishes(void *arg, struct buf *in, struct err *e)
 static void on_follower_drained(void *arg)
 {
     struct follower *f = arg;
-    list_foreach(it, &f->streams) pump(f, container_of(it, struct stream, link));
+    list_foreach_entry(struct stream, stream, &f->streams, link)
+        pump(f, stream);
 }
 
 static void on_follower_closed(void *arg, const struct err *why)
@@ -143,9 +141,7 @@ int mirror_serve(struct node *n, struct link *l, struct buf *in, struct err *e)
 void node_grown(struct node *n, const char *kid, uint64_t head)
 {
     (void)head; /* the journal says how far it goes */
-    list_foreach(it, &n->followers)
-    {
-        struct follower *f = container_of(it, struct follower, link);
+    list_foreach_entry(struct follower, f, &n->followers, link) {
         struct stream *s = stream_of(f, kid);
         if (s)
             pump(f, s);
@@ -162,12 +158,9 @@ struct mirror {
 
 static struct mirror *mirror_of(struct node *n, const char *kid)
 {
-    list_foreach(it, &n->followed)
-    {
-        struct mirror *m = container_of(it, struct mirror, link);
+    list_foreach_entry(struct mirror, m, &n->followed, link)
         if (!strcmp(m->kid, kid))
             return m;
-    }
     return NULL;
 }
 
@@ -210,12 +203,9 @@ static void on_source_open(void *arg, struct link *l)
 {
     struct peer *p = arg;
     IGNORE_RESULT(buf_puts(link_out(l), "journal\n")); /* the first bytes: there is room */
-    list_foreach(it, &p->n->followed)
-    {
-        const struct mirror *m = container_of(it, struct mirror, link);
+    list_foreach_entry(const struct mirror, m, &p->n->followed, link)
         if (!strcmp(m->node, p->name))
             ask(p, m);
-    }
 }
 
 static void on_source_closed(void *arg, const struct err *why)

@@ -25,12 +25,9 @@
 
 struct peer *node_peer(const struct node *n, const char *name)
 {
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(struct peer, p, &n->peers, link)
         if (!strcmp(p->name, name))
             return p;
-    }
     return NULL;
 }
 
@@ -96,9 +93,7 @@ static struct rules_node as_rules(const struct peer *p)
 static size_t all_others(const struct node *n, const char *about, struct rules_node ret[NODE_MAX])
 {
     size_t count = 0;
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link) {
         if (count == NODE_MAX)
             break;
         ret[count] = as_rules(p);
@@ -126,9 +121,7 @@ size_t node_holders(const struct node *n, const char *kid, struct peer **ret)
 {
     const char *server = meta_server(n->conf.meta);
     size_t count = 0;
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(struct peer, p, &n->peers, link) {
         struct rules_node it_is = as_rules(p), last;
         if (!p->up || !p->chunks || (server && strcmp(p->name, server) != 0))
             continue;
@@ -171,29 +164,22 @@ struct timeouts node_fencing_timeouts(const struct node *n)
 struct timeouts node_longest_timeouts(const struct node *n)
 {
     int64_t longest_ms = n->conf.heartbeat_timeout_ms;
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        longest_ms = MAX(longest_ms, advertised_timeout_ms(container_of(it, struct peer, link)));
-    }
+    list_foreach_entry(struct peer, peer, &n->peers, link)
+        longest_ms = MAX(longest_ms, advertised_timeout_ms(peer));
     return timeouts_derive(longest_ms);
 }
 
 int node_is_isolated(const struct node *n)
 {
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link)
         if (p->up && !p->overdue)
             return 0;
-    }
     return !list_empty(&n->peers);
 }
 
 bool node_has_full_contact(const struct node *n)
 {
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link) {
         bool is_recent = sys.mono_us() - p->heard_us < (int64_t)HEARTBEAT_TIMEOUT_MIN_MS * 1000;
         if (!p->up || p->away_us || !is_recent || says_down(p, node_name(n)))
             return false;
@@ -398,9 +384,7 @@ static void on_beat(void *arg)
     struct timeouts fencing = node_fencing_timeouts(n);
     if (deaf > fencing.stall_us)
         n->ops->stood(n->arg);
-    list_foreach(it, &n->peers)
-    {
-        struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(struct peer, p, &n->peers, link) {
         p->heard_us += deaf;
         p->away_us += p->away_us ? deaf : 0;
         beat(p, now);
@@ -596,11 +580,8 @@ static char *fault_of(const struct peer *p)
 int64_t node_skew(const struct node *n)
 {
     int64_t most = 0;
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link)
         most = p->up && llabs(p->skew_us) > most ? llabs(p->skew_us) : most;
-    }
     return most;
 }
 
@@ -615,9 +596,7 @@ json_t *node_list(const struct node *n)
     json_array_append_new(list, json_pack("{s:s,s:s,s:b,s:o,s:s,s:s,s:s*}", "name", node_name(n),
                                           "address", n->address, "up", 1, "load", load, "version",
                                           REITOS_VERSION, "zone", n->conf.zone, "reason", trouble));
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link) {
         json_t *o = json_pack("{s:s,s:s,s:b,s:O?,s:s,s:s}", "name", p->name, "address", p->address,
                               "up", p->up, "load", p->load, "version", p->version, "zone", p->zone);
         autofree char *fault = fault_of(p);
@@ -653,12 +632,9 @@ static void on_guest_closed(void *arg, const struct err *why)
 static json_t *own_load(const struct node *n)
 {
     json_t *load = n->ops->load(n->arg), *down = json_array();
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link)
         if (!p->up)
             json_array_append_new(down, json_string(p->name));
-    }
     json_object_set_new(load, "heartbeat_timeout", json_integer(n->conf.heartbeat_timeout_ms));
     json_object_set_new(load, "down", down);
     json_object_set_new(load, "time", json_integer((json_int_t)sys.wall_us()));
@@ -676,9 +652,7 @@ static int give_sign(const struct guest *g)
 
 static void tell_others(const struct node *n)
 {
-    list_foreach(it, (struct list *)&n->guests)
-    {
-        const struct guest *g = container_of(it, struct guest, link);
+    list_foreach_entry(const struct guest, g, &n->guests, link) {
         if (g->asks)
             IGNORE_RESULT(give_sign(g)); /* a full buffer is a silent node */
     }

@@ -111,9 +111,7 @@ struct store_fallback *node_open_reader(const struct node *n)
 {
     autofree struct reader *r = xcalloc(1, sizeof *r);
     r->base = (struct store_fallback){get, close_reader};
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, &n->peers, link) {
         if (!p->up || !p->reads || r->count == NODE_MAX)
             continue;
         autofree char *folder = node_folder(n, p->name);

@@ -51,12 +51,9 @@ void splices_end(struct list *all)
 
 void splices_lose(struct list *all, const char *node)
 {
-    list_foreach(it, all)
-    {
-        struct splice *s = container_of(it, struct splice, all);
+    list_foreach_entry(struct splice, s, all, all)
         if (s->service && !strcmp(s->node, node))
             end(s);
-    }
 }
 
 static void give_buffer(uv_handle_t *h, size_t suggested, uv_buf_t *b)

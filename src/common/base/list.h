@@ -46,4 +46,18 @@ static inline void list_remove(struct list *item)
     for (struct list *it = (head)->next, *it##_next = it->next; it != (head); \
          it = it##_next, it##_next = it->next)
 
+/* The element that follows `item`, or NULL at the end. Its link is `offset` bytes into it. */
+static inline void *list_entry_after(const struct list *head, const struct list *item,
+                                     size_t offset)
+{
+    return item->next == head ? NULL : (char *)item->next - offset;
+}
+
+/* Declares `type *it`, and points it at each element in turn. `member` is the element's link.
+ * Safe against removal of `it` inside the loop. */
+#define list_foreach_entry(type, it, head, member)                                           \
+    for (type *it = list_entry_after(head, head, offsetof(type, member)), *it##_next;        \
+         it && (it##_next = list_entry_after(head, &it->member, offsetof(type, member)), 1); \
+         it = it##_next)
+
 #endif

@@ -171,9 +171,7 @@ static int changes_any(const struct op *w, const struct op *op)
 /* Whether nothing before it touches the same keys. */
 static int may_begin(const struct op *op)
 {
-    list_foreach(it, &op->m->ops)
-    {
-        const struct op *before = container_of(it, struct op, link);
+    list_foreach_entry(const struct op, before, &op->m->ops, link) {
         if (before == op)
             return 1;
         if (changes_any(before, op) || changes_any(op, before))
@@ -187,9 +185,7 @@ static void attempt(struct op *op);
 static void begin_more(struct etcd *m)
 {
     int seen = 0;
-    list_foreach(it, &m->ops)
-    {
-        struct op *op = container_of(it, struct op, link);
+    list_foreach_entry(struct op, op, &m->ops, link) {
         if (m->running >= RUNNING_MAX || ++seen > WINDOW)
             return;
         if (!op->running && may_begin(op)) {
@@ -568,9 +564,7 @@ static void etcd_close(struct meta *meta)
 {
     struct etcd *m = (struct etcd *)meta;
     etcd_monitor(meta, 0);
-    list_foreach(it, &m->ops)
-    {
-        struct op *op = container_of(it, struct op, link);
+    list_foreach_entry(struct op, op, &m->ops, link) {
         if (etcd_is_probe(op->cb))
             op->until_us = 0; /* its retries must not delay a shutdown */
     }

@@ -85,16 +85,15 @@ static void disconnect(struct remote *r, const char *why)
     }
     r->is_open = false;
     r->silent_ticks = 0;
-    list_foreach(it, &failed) fail(container_of(it, struct request, entry));
+    list_foreach_entry(struct request, request, &failed, entry)
+        fail(request);
 }
 
 static int on_message(void *arg, const struct meta_message *m, struct err *e)
 {
     struct remote *r = arg;
     if (m->op == META_OP_SNAPSHOT || m->op == META_OP_CHANGES) {
-        list_foreach(it, &r->watches)
-        {
-            const struct watch *w = container_of(it, struct watch, entry);
+        list_foreach_entry(const struct watch, w, &r->watches, entry) {
             if (w->id != m->id)
                 continue;
             w->cb(w->arg, m->op == META_OP_SNAPSHOT, m->records, m->count);
@@ -155,7 +154,8 @@ static void ensure_link(struct remote *r)
         return;
     r->link = link_dial(r->base.loop, r->keys, r->address, r->base.server, &ops, r);
     IGNORE_RESULT(buf_puts(link_out(r->link), META_SERVICE "\n")); /* the buffer is empty */
-    list_foreach(it, &r->watches) send_watch(r, container_of(it, struct watch, entry));
+    list_foreach_entry(struct watch, watch, &r->watches, entry)
+        send_watch(r, watch);
 }
 
 static void on_tick(void *arg)

@@ -160,5 +160,6 @@ int meta_service_accept(struct meta *m, struct list *sessions, struct link *l, s
 
 void meta_service_close(struct list *sessions)
 {
-    list_foreach(it, sessions) close_session(container_of(it, struct session, entry));
+    list_foreach_entry(struct session, session, sessions, entry)
+        close_session(session);
 }

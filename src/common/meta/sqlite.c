@@ -318,12 +318,9 @@ static void do_write(struct db *m, struct op *op)
 
 static void fail_all(struct db *m, int rc, int writes_only)
 {
-    list_foreach(it, &m->batch)
-    {
-        struct op *op = container_of(it, struct op, link);
+    list_foreach_entry(struct op, op, &m->batch, link)
         if (op->rc == 0 && (!writes_only || op->kind == OP_WRITE))
             op->rc = rc;
-    }
 }
 
 static void run_batch(void *arg)
@@ -336,9 +333,7 @@ static void run_batch(void *arg)
     }
     if (kept < 0)
         fail_all(m, kept, 1);
-    list_foreach(it, &m->batch)
-    {
-        struct op *op = container_of(it, struct op, link);
+    list_foreach_entry(struct op, op, &m->batch, link) {
         if (op->kind == OP_GET || op->kind == OP_LIST)
             do_get(m, op);
         else if (op->kind == OP_WRITE)
@@ -372,9 +367,7 @@ static void start_batch(struct db *m);
 /* What a write has left under each prefix. */
 static void tell_watches(struct db *m, const struct op *op)
 {
-    list_foreach(it, &m->watches)
-    {
-        const struct watch *w = container_of(it, struct watch, link);
+    list_foreach_entry(const struct watch, w, &m->watches, link) {
         size_t len = strlen(w->prefix), n = 0, put = 0;
         struct meta_kv *kv = xcalloc(op->nchanges + 1, sizeof *kv);
         for (size_t i = 0; i < op->nchanges; i++) {

@@ -96,12 +96,9 @@ static int saw_oom(int status)
 
 static struct watch *find_watch(pid_t pid)
 {
-    list_foreach(it, &st.watches)
-    {
-        struct watch *w = container_of(it, struct watch, link);
+    list_foreach_entry(struct watch, w, &st.watches, link)
         if (w->pid == pid)
             return w;
-    }
     return NULL;
 }
 
@@ -133,9 +130,7 @@ static void tell_late(const struct watch *w)
 /* Tells of one exit. 0: there is none. */
 static int tell(void)
 {
-    list_foreach(it, &st.watches)
-    {
-        struct watch *w = container_of(it, struct watch, link);
+    list_foreach_entry(struct watch, w, &st.watches, link) {
         pid_t pid = w->pid;
         int status, rc = w->told ? 0 : peek(P_PID, &pid, &status);
         if (rc == 0)

@@ -390,7 +390,8 @@ struct zsock *zsock_close(struct zsock *z)
 {
     if (z && !z->closed) {
         z->closed = 1;
-        list_foreach(it, &z->queue) drop_waiting(z, container_of(it, struct waiting, link));
+        list_foreach_entry(struct waiting, waiting, &z->queue, link)
+            drop_waiting(z, waiting);
         uv_close((uv_handle_t *)&z->poll, on_closed); /* before the descriptor goes */
         uv_close((uv_handle_t *)&z->idle, on_closed);
         zmq_close(z->sock);

@@ -166,9 +166,7 @@ static void take_answer(struct shimc *c, json_t *head)
     if (error)
         err_set(&e, err_code_of(json_get_str(error, "code", "")), "%s",
                 json_get_str(error, "message", "failed"));
-    list_foreach(it, &c->calls)
-    {
-        struct call *k = container_of(it, struct call, link);
+    list_foreach_entry(struct call, k, &c->calls, link) {
         if (k->id == id) {
             finish_call(k, error ? &e : NULL, error ? NULL : head);
             return;

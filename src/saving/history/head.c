@@ -51,7 +51,8 @@ void lineages_free(struct lineages *ls)
 {
     if (!ls)
         return;
-    list_foreach(it, &ls->heads) head_free(container_of(it, struct head, link));
+    list_foreach_entry(struct head, head, &ls->heads, link)
+        head_free(head);
     notebooks_free(ls->notebooks);
     pairing_free(&ls->pairing);
     free(ls->node);
@@ -62,12 +63,9 @@ void lineages_free(struct lineages *ls)
 
 static struct head *find(const struct lineages *ls, const char *kernel)
 {
-    list_foreach(it, (struct list *)&ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link)
         if (!strcmp(h->kernel, kernel))
             return h;
-    }
     return NULL;
 }
 
@@ -165,7 +163,8 @@ static void track(const struct head *h)
 
 void heads_track(struct lineages *ls)
 {
-    list_foreach(it, &ls->heads) track(container_of(it, struct head, link));
+    list_foreach_entry(struct head, head, &ls->heads, link)
+        track(head);
 }
 
 void head_set_text(char **to, const char *text)
@@ -216,9 +215,7 @@ static void load(struct head *h)
 
 void lineages_refresh(struct lineages *ls)
 {
-    list_foreach(it, &ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link) {
         if (!h->loaded || h->users)
             continue;
         h->loaded = 0;
@@ -232,9 +229,7 @@ void lineages_refresh(struct lineages *ls)
 void heads_named(struct lineages *ls, const char *lineage, const char *kind, const char *name,
                  uint64_t number)
 {
-    list_foreach(it, &ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link) {
         json_t *names = json_object_get(h->lineages.value, kind);
         if (!h->loaded || strcmp(h->id, lineage) != 0)
             continue;
@@ -265,20 +260,15 @@ void lineages_watch_folders(struct lineages *ls, const char *data)
 
 bool heads_use(const struct lineages *ls, const char *lineage)
 {
-    list_foreach(it, (struct list *)&ls->heads)
-    {
-        const struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(const struct head, h, &ls->heads, link)
         if (h->id && !strcmp(h->id, lineage))
             return true;
-    }
     return false;
 }
 
 void lineages_rewritten(struct lineages *ls, const char *lineage)
 {
-    list_foreach(it, &ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link) {
         if (h->id && !strcmp(h->id, lineage))
             h->body = (struct chunk_id){{0}};
     }
@@ -780,9 +770,7 @@ void head_covered(struct head *h, uint64_t seq, void (*done)(void *arg), void *a
 
 int lineages_stand_on(const struct lineages *ls, const char *lineage, uint64_t version)
 {
-    list_foreach(it, (struct list *)&ls->heads)
-    {
-        const struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(const struct head, h, &ls->heads, link) {
         uint64_t recorded = (uint64_t)json_get_int(h->kernels.value, "head", 0);
         if (h->loaded && (h->at == version || recorded == version) && !strcmp(h->id, lineage))
             return 1;
@@ -792,9 +780,7 @@ int lineages_stand_on(const struct lineages *ls, const char *lineage, uint64_t v
 
 void heads_renamed(struct lineages *ls, const char *from, const char *to)
 {
-    list_foreach(it, &ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link) {
         char *path = h->path ? path_moved(h->path, from, to) : NULL;
         if (path) {
             free(h->path);

@@ -255,12 +255,9 @@ static void update(struct head *h, const char *cause, int64_t cell)
 
 static struct head *find_head(const struct lineages *ls, const char *kernel)
 {
-    list_foreach(it, (struct list *)&ls->heads)
-    {
-        struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(struct head, h, &ls->heads, link)
         if (!strcmp(h->kernel, kernel))
             return h;
-    }
     return NULL;
 }
 
@@ -323,12 +320,9 @@ void last_run_new_process(struct head *h, bool restored)
 
 bool last_run_is_writing(const struct lineages *ls, const char *lineage)
 {
-    list_foreach(it, (struct list *)&ls->heads)
-    {
-        const struct head *h = container_of(it, struct head, link);
+    list_foreach_entry(const struct head, h, &ls->heads, link)
         if (h->run.writes && (!lineage || !h->id || !strcmp(h->id, lineage)))
             return true;
-    }
     return false;
 }
 

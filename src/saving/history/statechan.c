@@ -109,9 +109,7 @@ static void drain(struct conn *c);
  * need not show, where a child of it holds the socket open. */
 static void supersede(struct conn *by)
 {
-    list_foreach(it, &by->sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &by->sc->conns, link) {
         if (c == by || c->fd < 0 || !statechan_is_same_kernel(c, by))
             continue;
         drain(c);
@@ -426,9 +424,7 @@ void statechan_free(struct statechan *sc)
     loop_timer_stop(sc->mirror_poll);
     uv_close((uv_handle_t *)sc->poll, close_poll);
     close(sc->fd);
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (c->fd >= 0 && c->kernel)
             drain(c); /* its last save may be unread, if its end was noticed first */
         else

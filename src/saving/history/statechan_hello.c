@@ -229,9 +229,7 @@ static enum statechan_life life_of(const struct conn *asking, const char *kernel
     if (!strcmp(kernel, asking->kernel)) /* Jupyter Server reuses the ID */
         return STATECHAN_GONE;
     enum statechan_life life = conf->life ? conf->life(conf->arg, kernel) : STATECHAN_GONE;
-    list_foreach(it, &asking->sc->conns)
-    {
-        const struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(const struct conn, c, &asking->sc->conns, link) {
         if (life == STATECHAN_GONE && c->njobs && c->kernel && !strcmp(c->kernel, kernel))
             return STATECHAN_STOPPING; /* its last saves are not published yet */
     }
@@ -370,9 +368,7 @@ static void on_checked(void *arg, const char *kernel, json_t *damaged)
 {
     struct statechan *sc = arg;
     sc->checks--;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (c->kernel && !strcmp(c->kernel, kernel))
             statechan_send(c, json_pack("{s:s,s:O}", "op", "checked", "damaged", damaged));
     }

@@ -74,9 +74,7 @@ uint64_t statechan_free_space(const struct statechan *sc)
 static uint64_t parked_bytes(const struct statechan *sc)
 {
     uint64_t total = 0;
-    list_foreach(it, (struct list *)&sc->conns)
-    {
-        const struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(const struct conn, c, &sc->conns, link) {
         if (!c->parked)
             continue;
         uint64_t size = (uint64_t)json_get_int(c->parked->question, "size", 0);
@@ -95,10 +93,8 @@ static void check_space(void *arg)
     }
     if (SPACE_FACTOR * bytes <= statechan_free_space(sc))
         return;
-    list_foreach(it, &sc->conns)
-    {
-        statechan_settle_parked(container_of(it, struct conn, link));
-    }
+    list_foreach_entry(struct conn, conn, &sc->conns, link)
+        statechan_settle_parked(conn);
 }
 
 static void on_readable(uv_poll_t *poll, int status, int events)
@@ -160,9 +156,7 @@ bool statechan_has_orphaned_save(const struct statechan *sc)
 
 bool statechan_awaits_orphaned_save(const struct conn *c)
 {
-    list_foreach(it, &c->sc->conns)
-    {
-        const struct conn *other = container_of(it, struct conn, link);
+    list_foreach_entry(const struct conn, other, &c->sc->conns, link) {
         if (other == c || !other->head || !has_orphaned_save(other))
             continue;
         if (!strcmp(head_lineage(other->head), head_lineage(c->head)))

@@ -28,20 +28,14 @@ void statechan_end_job(struct conn *c, struct statejob *j)
     statechan_write_witnesses(c);
     statechan_update_polling(c);
     sc->ending++;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *other = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, other, &sc->conns, link)
         if (statechan_is_same_kernel(other, c))
             statechan_next_job(other);
-    }
     if (--sc->ending)
         return;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *done = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, done, &sc->conns, link)
         if (done->fd < 0 && list_empty(&done->jobs))
             statechan_free_conn(done);
-    }
 }
 
 static void on_written(void *arg)

@@ -33,9 +33,7 @@ static void on_paired(void *arg, const struct err *e)
     const char *problem = sc->conf.lineages->pairing.problem;
     sc->checks--;
     sc->needs_pairing = e && !problem;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (problem && c->head)
             statechan_send(c, json_pack("{s:s,s:s}", "op", "mismatch", "mismatch", problem));
     }
@@ -95,9 +93,7 @@ static void report_lag(struct conn *c)
 void statechan_report_mirror(void *arg)
 {
     struct statechan *sc = arg;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (c->njobs && c->fd >= 0 && mirror_is_downloading(sc->conf.store))
             statechan_send(c, json_pack("{s:s}", "op", "downloading"));
         statechan_write_witnesses(c);
@@ -119,9 +115,7 @@ bool statechan_notify(void *arg, const char *text, const char *code)
 {
     struct statechan *sc = arg;
     bool sent = false;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (!c->head || c->fd < 0)
             continue;
         statechan_send(c, json_pack("{s:s,s:s,s:s?}", "op", "notice", "text", text, "code", code));
@@ -133,9 +127,7 @@ bool statechan_notify(void *arg, const char *text, const char *code)
 void statechan_report_room(void *arg, uint64_t room)
 {
     struct statechan *sc = arg;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (c->wants_space)
             statechan_send(c, json_pack("{s:s,s:I}", "op", "space", "free", (json_int_t)room));
     }
@@ -146,12 +138,9 @@ json_t *statechan_status(const struct statechan *sc, const char *kernel)
     const struct conn *c = NULL;
     if (!sc)
         return NULL;
-    list_foreach(it, (struct list *)&sc->conns)
-    {
-        const struct conn *found = container_of(it, struct conn, link);
+    list_foreach_entry(const struct conn, found, &sc->conns, link)
         if (found->kernel && found->head && found->fd >= 0 && !strcmp(found->kernel, kernel))
             c = found;
-    }
     if (!c)
         return NULL;
     return json_pack("{s:s,s:I,s:s?,s:I,s:s?}", "lineage", head_lineage(c->head), "version",
@@ -174,9 +163,7 @@ int statechan_flush(struct statechan *sc, const char *lineage, int64_t until_us)
     int pending = 0;
     if (!sc)
         return 0;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (!c->head || strcmp(head_lineage(c->head), lineage) != 0)
             continue;
         if (c->deferred_us && c->deferred_us <= until_us) {
@@ -196,9 +183,7 @@ void statechan_rewritten(const struct statechan *sc, const char *lineage)
 {
     if (!sc)
         return;
-    list_foreach(it, (struct list *)&sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &sc->conns, link) {
         if (!c->head || strcmp(head_lineage(c->head), lineage) != 0)
             continue;
         statechan_drop_witnesses(c);

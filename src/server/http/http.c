@@ -13,7 +13,8 @@ static void on_tick(uv_timer_t *t)
 {
     struct http_server *s = t->data;
     int64_t now = sys.mono_us();
-    list_foreach(it, &s->conns) conn_tick(container_of(it, struct conn, link), now);
+    list_foreach_entry(struct conn, conn, &s->conns, link)
+        conn_tick(conn, now);
     net_accept_more(s);
     if (s->nconns == 0)
         uv_timer_stop(t);
@@ -119,7 +120,8 @@ void http_server_stop(struct http_server *s)
 {
     s->stopping = 1;
     net_listen_stop(s);
-    list_foreach(it, &s->conns) conn_stop(container_of(it, struct conn, link));
+    list_foreach_entry(struct conn, conn, &s->conns, link)
+        conn_stop(conn);
     conn_reap(s);
     net_last_words(s, T_STOP);
     while (!list_empty(&s->conns))

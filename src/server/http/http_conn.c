@@ -44,7 +44,8 @@ void conn_closed(struct conn *c)
     list_remove(&c->link);
     list_remove(&c->ready);
     s->nconns--;
-    list_foreach(it, &c->out) conn_out_free(container_of(it, struct out, link));
+    list_foreach_entry(struct out, out, &c->out, link)
+        conn_out_free(out);
     buf_free(&c->in);
     struct ws *w = STEAL(c->ws);
     struct http_req *r = STEAL(c->req);
@@ -67,20 +68,15 @@ void conn_doom(struct conn *c)
 
 void conn_reap(struct http_server *s)
 {
-    list_foreach(it, &s->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &s->conns, link)
         if (c->doomed && !c->inside)
             net_kill(c);
-    }
 }
 
 struct conn *conn_oldest_idle(struct http_server *s)
 {
     struct conn *best = NULL;
-    list_foreach(it, &s->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &s->conns, link) {
         if (c->state == CONN_HEAD && c->in.len == 0 && !c->inside &&
             (!best || c->last_io < best->last_io))
             best = c;

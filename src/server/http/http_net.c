@@ -316,9 +316,7 @@ void net_listen_stop(struct http_server *s)
 static nfds_t fill_pollfds(struct http_server *s, struct pollfd *fds, struct conn **conns)
 {
     nfds_t count = 0;
-    list_foreach(it, &s->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
+    list_foreach_entry(struct conn, c, &s->conns, link) {
         int wanted = wanted_events(c);
         short events = wanted & UV_READABLE ? POLLIN : 0;
         if ((wanted & UV_WRITABLE) || c->writing)

@@ -71,9 +71,7 @@ void req_free(struct http_req *r)
         relay_close(r->relay);
     if (r->free_fn)
         r->free_fn(r->data);
-    list_foreach(it, &r->kept)
-    {
-        struct kept *k = container_of(it, struct kept, link);
+    list_foreach_entry(struct kept, k, &r->kept, link) {
         free(k->name);
         free(k->value);
         free(k);
@@ -134,12 +132,9 @@ static struct kept *keep(struct http_req *r, char kind, const char *name, char *
 
 static struct kept *kept_find(const struct http_req *r, char kind, const char *name)
 {
-    list_foreach(it, &r->kept)
-    {
-        struct kept *k = container_of(it, struct kept, link);
+    list_foreach_entry(struct kept, k, &r->kept, link)
         if (k->kind == kind && strcmp(k->name, name) == 0)
             return k;
-    }
     return NULL;
 }
 

@@ -88,12 +88,9 @@ static const char *choose_reservation(const struct broker *b, const struct pool_
             !pool_claims_is_owner(lease->account, slot->device))
             return NULL;
     }
-    list_foreach(it, &b->accounts)
-    {
-        const struct account *account = container_of(it, struct account, link);
+    list_foreach_entry(const struct account, account, &b->accounts, link)
         if (pool_claims_is_owner(account, slot->device))
             return account->name;
-    }
     return claim->user;
 }
 
@@ -126,8 +123,8 @@ static void update_slots(struct broker *b)
         detached |= is_plugged(d) ? 0 : bit;
         leaving |= is_plugged(d) && d->claim.phase != CLAIM_ATTACHED ? bit : 0;
     }
-    list_foreach(it, &b->leases) awaited |=
-        awaited_devices(&container_of(it, struct lease, link)->loan);
+    list_foreach_entry(struct lease, lease, &b->leases, link)
+        awaited |= awaited_devices(&lease->loan);
     for (size_t i = 0; i < b->pool->slots; i++)
         if (b->pool->slot[i].device->claim.phase == CLAIM_ATTACHING)
             awaited &= ~(1ULL << b->pool->slot[i].index);
@@ -243,9 +240,7 @@ static bool is_in_use(void *arg, const struct pool_device *d)
     /* Processes that only see the GPU get until the revocation deadline to be replaced. */
     bool is_patient =
         !b->conf.revoke_after_us || sys.mono_us() - slot->claimed_us < b->conf.revoke_after_us;
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         uint64_t seen = is_patient ? (uint64_t)lease->report.home : 0;
         if ((lease_occupied(lease) | awaited_devices(&lease->loan) | seen) >> slot->index & 1)
             return true;
@@ -350,9 +345,7 @@ static void close_host(struct broker *b)
 static void tick(struct broker *b)
 {
     update_slots(b);
-    list_foreach(it, &b->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
         if (awaited_devices(&lease->loan) & b->detached)
             lease_deny(lease, ERR_GONE,
                        "the GPU of this process was returned to the pool; run the cell again");

@@ -13,9 +13,7 @@ static int count_missing_gpus(const struct broker *b, bool *ret_waiting)
 {
     uint64_t taken = residency_withheld_devices(b->lend), usable = ~b->pool->reserved;
     int thousandths = 0;
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         const struct loan *loan = &lease->loan;
         int unbound = (int)loan->need.devices -
                       __builtin_popcountll(loan_idle_devices(loan) | loan->required);
@@ -58,9 +56,8 @@ static json_t *find_idle_gpus(struct broker *b, bool cells_wait)
     json_t *ids = json_array();
     int64_t now_us = sys.mono_us();
     uint64_t leased = 0;
-    list_foreach(it, &b->leases)
-    {
-        const struct loan *loan = &container_of(it, struct lease, link)->loan;
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
+        const struct loan *loan = &lease->loan;
         leased |= loan_state(loan) >= LOAN_HAS ? loan_devices(loan) : 0;
     }
     for (struct pool_slot *s = b->pool->slot; s < b->pool->slot + b->pool->slots; s++)

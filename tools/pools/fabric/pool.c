@@ -149,10 +149,9 @@ void pool_finish_job(struct job *job, json_t *reply)
 static int check_queue(const struct pool *p, const char *user, struct err *e)
 {
     int all = 0, own = 0;
-    list_foreach(it, &p->queue)
-    {
+    list_foreach_entry(struct job, job, &p->queue, link) {
         all++;
-        own += !strcmp(container_of(it, struct job, link)->request.caller.user, user);
+        own += !strcmp(job->request.caller.user, user);
     }
     if (all >= QUEUE_MAX || own >= QUEUE_PER_USER)
         return err_set(e, ERR_BUSY, "too many requests are waiting for the pool; try again later");
@@ -187,9 +186,7 @@ void pool_cancel(struct pool *p, const void *arg)
 {
     if (p->job && p->job->arg == arg)
         p->job->done = NULL;
-    list_foreach(it, &p->queue)
-    {
-        struct job *job = container_of(it, struct job, link);
+    list_foreach_entry(struct job, job, &p->queue, link) {
         if (job->arg != arg)
             continue;
         job->done = NULL;
@@ -202,9 +199,7 @@ static void on_tick(void *arg)
 {
     struct pool *p = arg;
     struct err e;
-    list_foreach(it, &p->queue)
-    {
-        struct job *job = container_of(it, struct job, link);
+    list_foreach_entry(struct job, job, &p->queue, link) {
         if (sys.mono_us() < job->deadline_us)
             continue;
         err_set(&e, ERR_TIMEOUT, "earlier requests kept the pool busy for %d s; try again",
@@ -265,9 +260,7 @@ void pool_close(struct pool *p)
         uv_run(p->loop, UV_RUN_ONCE);
     if (p->job)
         list_append(&p->queue, &p->job->link);
-    list_foreach(it, &p->queue)
-    {
-        struct job *job = container_of(it, struct job, link);
+    list_foreach_entry(struct job, job, &p->queue, link) {
         job->done = NULL;
         pool_finish_job(job, NULL);
     }

@@ -57,8 +57,8 @@ void call_queue_add(struct call_queue *q, struct function *f, uint64_t id, struc
 
 void call_queue_fail_waiting(struct call_queue *q, enum sticky_failure failure, struct slice text)
 {
-    list_foreach(it, &q->waiting)
-        call_finish(container_of(it, struct call, link), STICKY_FAILED, failure, text);
+    list_foreach_entry(struct call, call, &q->waiting, link)
+        call_finish(call, STICKY_FAILED, failure, text);
 }
 
 struct call *call_first(const struct list *calls)
@@ -68,12 +68,9 @@ struct call *call_first(const struct list *calls)
 
 struct call *call_find(const struct list *calls, const struct call_queue *q, uint64_t id)
 {
-    list_foreach(it, calls)
-    {
-        struct call *call = container_of(it, struct call, link);
+    list_foreach_entry(struct call, call, calls, link)
         if (call->id == id && call->queue == q)
             return call;
-    }
     return NULL;
 }
 

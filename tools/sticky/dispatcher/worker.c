@@ -260,11 +260,8 @@ void worker_assign(struct worker *w, struct call *call)
 
 void worker_cancel(struct worker *w, const struct call_queue *q, const uint64_t *id)
 {
-    list_foreach(it, &w->calls)
-    {
-        struct call *call = container_of(it, struct call, link);
+    list_foreach_entry(struct call, call, &w->calls, link)
         call->cancelled |= call->queue == q && (!id || call->id == *id);
-    }
 }
 
 /* The worker reads the counter after it has written a reply. So if no reply is under way after the

@@ -79,9 +79,7 @@ void auth_free(struct auth *a)
 {
     if (!a)
         return;
-    list_foreach(it, &a->delayed)
-    {
-        struct delayed *d = container_of(it, struct delayed, link);
+    list_foreach_entry(struct delayed, d, &a->delayed, link) {
         loop_timer_stop(d->timer);
         free(d);
     }

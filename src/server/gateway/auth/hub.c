@@ -317,9 +317,7 @@ static void resume_held(struct hub *h)
         list_remove(it);
         list_append(&ready, it);
     }
-    list_foreach(it, &ready)
-    {
-        struct held *w = container_of(it, struct held, link);
+    list_foreach_entry(struct held, w, &ready, link) {
         http_resume(w->req);
         free(w);
     }
@@ -343,7 +341,9 @@ static void lookup_done(void *arg)
 
 static int is_held(const struct hub *h, const char *key)
 {
-    list_foreach(it, &h->held) if (!strcmp(container_of(it, struct held, link)->key, key)) return 1;
+    list_foreach_entry(struct held, held, &h->held, link)
+        if (!strcmp(held->key, key))
+            return 1;
     return 0;
 }
 

@@ -20,9 +20,7 @@ static void loaded(void *arg)
     struct contents *c = arg;
     if (--c->loading)
         return;
-    list_foreach(it, &c->waiting)
-    {
-        struct contents_job *j = container_of(it, struct contents_job, link);
+    list_foreach_entry(struct contents_job, j, &c->waiting, link) {
         list_remove(&j->link);
         contents_job_begin(j);
     }

@@ -39,9 +39,7 @@ void events_free(struct events *v)
 {
     if (!v)
         return;
-    list_foreach(it, &v->subscribers)
-    {
-        struct subscriber *s = container_of(it, struct subscriber, link);
+    list_foreach_entry(struct subscriber, s, &v->subscribers, link) {
         list_remove(&s->link);
         free(s);
     }
@@ -59,9 +57,7 @@ void events_emit(struct gw *gw, const char *schema_id, const char *version, json
     if (json_is_object(data)) {
         json_object_set_new(data, "schema_id", json_string(schema_id));
         autofree char *text = json_text(data);
-        list_foreach(it, &gw->events->subscribers)
-        {
-            struct subscriber *s = container_of(it, struct subscriber, link);
+        list_foreach_entry(struct subscriber, s, &gw->events->subscribers, link) {
             if (ws_pending(s->ws) > PENDING_MAX)
                 ws_close(s->ws, 1011, "the client is not reading events");
             else

@@ -52,9 +52,7 @@ static void query_host(struct overview *overview, const char *node, struct shimc
 static json_t *summarize_kernels(const struct gw *gw)
 {
     json_t *kernels = json_array();
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         json_array_append_new(kernels,
                               json_pack("{s:s,s:s,s:s,s:s,s:s,s:s?,s:I}", "id", k->id, "notebook",
                                         shimc_notebook(json_object_get(k->model, "annotation")),
@@ -77,10 +75,7 @@ void dashboard_get_overview(struct gw *gw, struct http_req *r, const char *const
         .references = 1,
     };
     query_host(overview, NULL, gw->shim);
-    list_foreach(it, kernels_hosts(gw))
-    {
-        const struct host *host = container_of(it, struct host, link);
+    list_foreach_entry(const struct host, host, kernels_hosts(gw), link)
         query_host(overview, host->name, host->shim);
-    }
     release_overview(overview);
 }

@@ -70,12 +70,9 @@ static void take_over(struct client *c)
 {
     if (!*c->session)
         return;
-    list_foreach(it, &c->k->clients)
-    {
-        struct client *old = container_of(it, struct client, link);
+    list_foreach_entry(struct client, old, &c->k->clients, link)
         if (old != c && old->ws && !strcmp(old->session, c->session))
             ws_close(old->ws, 1012, "another connection of this session took over");
-    }
 }
 
 static void set_start(struct client *c)
@@ -216,7 +213,8 @@ static void pump(struct client *c)
 
 void channels_grown(struct kernel *k)
 {
-    list_foreach(it, &k->clients) pump(container_of(it, struct client, link));
+    list_foreach_entry(struct client, client, &k->clients, link)
+        pump(client);
 }
 
 void channels_status(struct kernel *k, const char *state)
@@ -224,21 +222,16 @@ void channels_status(struct kernel *k, const char *state)
     autojson json_t *content = json_pack("{s:s}", "execution_state", state);
     autojmsg struct jmsg *m =
         jmsg_make(JCHAN_IOPUB, "status", jsession_id(&k->header_session), NULL, content);
-    list_foreach(it, &k->clients)
-    {
-        struct client *c = container_of(it, struct client, link);
+    list_foreach_entry(struct client, c, &k->clients, link)
         if (c->ws)
             send_message(c, m);
-    }
 }
 
 void channels_moved(struct kernel *k)
 {
     channels_grown(k); /* what it has said there last */
     k->resume = resume_close(k->resume);
-    list_foreach(it, &k->clients)
-    {
-        struct client *c = container_of(it, struct client, link);
+    list_foreach_entry(struct client, c, &k->clients, link) {
         c->reader = jreader_close(c->reader);
         if (*c->session && c->ws && open_resume(k) == 0)
             resume_set(k->resume, c->session, c->confirmed);
@@ -247,9 +240,7 @@ void channels_moved(struct kernel *k)
 
 void channels_drop(struct kernel *k)
 {
-    list_foreach(it, &k->clients)
-    {
-        struct client *c = container_of(it, struct client, link);
+    list_foreach_entry(struct client, c, &k->clients, link) {
         pump_up_to(c, PENDING_LAST_MAX); /* a slow client gets no later chance */
         list_remove(&c->link);
         c->reader = jreader_close(c->reader);

@@ -57,9 +57,7 @@ static int is_cell(struct jmsg *m, const char *id)
 /* What has been sent, up to `last`. */
 static void forget_sent(struct kernel *k, const struct sent *last)
 {
-    list_foreach(it, &k->unbegun)
-    {
-        struct sent *s = container_of(it, struct sent, link);
+    list_foreach_entry(struct sent, s, &k->unbegun, link) {
         int ends = s == last;
         if (s->sent)
             forget(k, s);
@@ -72,9 +70,7 @@ void kernel_forget_heard(struct kernel *k, const char *heard)
 {
     if (k->unanswered && is_cell(k->unanswered, heard))
         k->unanswered = jmsg_unref(k->unanswered);
-    list_foreach(it, &k->unbegun)
-    {
-        const struct sent *s = container_of(it, struct sent, link);
+    list_foreach_entry(const struct sent, s, &k->unbegun, link) {
         if (s->sent && is_cell(s->m, heard)) {
             forget_sent(k, s);
             return;
@@ -93,12 +89,9 @@ static void on_probe(void *arg, const struct err *e, json_t *reply)
         probe(h);
     if (e)
         return;
-    list_foreach(it, kernels_list(h->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(h->gw), link)
         if (k->host == h && !k->lost_us)
             kernel_send_rest(k);
-    }
 }
 
 /* A cell that was sent to a failed node cannot be run elsewhere. A round trip beforehand keeps
@@ -168,9 +161,7 @@ void kernel_begun(struct kernel *k, struct jmsg *m)
         return;
     if (answers && k->unanswered && is_cell(k->unanswered, id))
         k->unanswered = jmsg_unref(k->unanswered);
-    list_foreach(it, &k->unbegun)
-    {
-        struct sent *s = container_of(it, struct sent, link);
+    list_foreach_entry(struct sent, s, &k->unbegun, link) {
         int waited = s->returned && !s->sent; /* for devices: that is in the journal, too */
         if (waited || !is_cell(s->m, id))
             continue;
@@ -186,9 +177,7 @@ void kernel_send_rest(struct kernel *k)
 {
     if (!k->host->shim || k->leaving)
         return;
-    list_foreach(it, &k->unbegun)
-    {
-        struct sent *s = container_of(it, struct sent, link);
+    list_foreach_entry(struct sent, s, &k->unbegun, link) {
         if (!s->sent && s->again) {
             shimc_send_again(k->host->shim, k->id, s->m, s->epoch);
         } else if (!s->sent) {
@@ -204,12 +193,9 @@ void kernel_send_rest(struct kernel *k)
 void kernel_set_epoch(struct kernel *k, int64_t epoch)
 {
     if (k->epoch == EPOCH_UNKNOWN) {
-        list_foreach(it, &k->unbegun)
-        {
-            struct sent *s = container_of(it, struct sent, link);
+        list_foreach_entry(struct sent, s, &k->unbegun, link)
             if (s->sent && !s->again)
                 s->epoch = epoch;
-        }
     }
     k->epoch = epoch;
 }
@@ -221,9 +207,7 @@ void kernel_cancel_move(struct kernel *k, bool contested, const char *cell_stays
     if (contested) {
         k->epoch = sys.wall_us();
         json_object_set_new(stay, "epoch", json_integer(k->epoch));
-        list_foreach(it, &k->unbegun)
-        {
-            struct sent *s = container_of(it, struct sent, link);
+        list_foreach_entry(struct sent, s, &k->unbegun, link) {
             s->again |= s->returned; /* other gateways resend these to the target */
         }
     }
@@ -237,9 +221,7 @@ void kernel_cancel_move(struct kernel *k, bool contested, const char *cell_stays
 /* To be sent to whoever has the kernel now. */
 static void send_anew(struct kernel *k)
 {
-    list_foreach(it, &k->unbegun)
-    {
-        struct sent *s = container_of(it, struct sent, link);
+    list_foreach_entry(struct sent, s, &k->unbegun, link) {
         s->again |= s->sent;
         s->sent = 0;
     }
@@ -292,9 +274,7 @@ static void on_list(void *arg, const struct err *e, json_t *reply)
         return;
     json_array_foreach(json_object_get(reply, "kernels"), i, model)
         kernels_shim_ops.changed(h, json_get_str(model, "id", ""), model);
-    list_foreach(it, kernels_list(h->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(h->gw), link) {
         int listed = 0;
         json_array_foreach(json_object_get(reply, "kernels"), i, model) listed |=
             !strcmp(json_get_str(model, "id", ""), k->id);

@@ -47,12 +47,9 @@ struct kernel *kernels_find(const struct gw *gw, const char *id)
 {
     if (!gw->kernels) /* the daemon ends */
         return NULL;
-    list_foreach(it, &gw->kernels->all)
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, &gw->kernels->all, link)
         if (!strcmp(k->id, id))
             return k;
-    }
     return NULL;
 }
 
@@ -66,7 +63,8 @@ int kernels_count(const struct gw *gw)
 int kernels_connections(const struct gw *gw)
 {
     size_t n = 0;
-    list_foreach(it, &gw->kernels->all) n += container_of(it, struct kernel, link)->nclients;
+    list_foreach_entry(struct kernel, kernel, &gw->kernels->all, link)
+        n += kernel->nclients;
     return (int)n;
 }
 
@@ -445,12 +443,9 @@ static int open_shim(struct gw *gw, struct err *e)
 /* Kernels that the new shim does not know do not keep their state. */
 static void forget_lost(struct gw *gw)
 {
-    list_foreach(it, &gw->kernels->all)
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, &gw->kernels->all, link)
         if (!k->host->name && k->lost_us)
             kernels_forget(k, "its shim exited");
-    }
 }
 
 static void shim_connect(void *arg)
@@ -516,11 +511,9 @@ struct start_call {
 
 static int is_starting(const struct gw *gw, const char *id)
 {
-    list_foreach(it, &gw->kernels->starting)
-    {
-        if (!strcmp(container_of(it, struct start_call, link)->id, id))
+    list_foreach_entry(struct start_call, call, &gw->kernels->starting, link)
+        if (!strcmp(call->id, id))
             return 1;
-    }
     return 0;
 }
 
@@ -553,12 +546,9 @@ static void count(json_t *owners, const char *user)
 static json_t *owners_of(const struct gw *gw)
 {
     json_t *owners = json_object();
-    list_foreach(it, &gw->kernels->all)
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, &gw->kernels->all, link)
         if (strcmp(kernel_state(k), "dead") != 0)
             count(owners, json_get_str(k->model, "user", ""));
-    }
     list_foreach(it, &gw->kernels->starting)
     {
         const struct start_call *c = container_of(it, struct start_call, link);
@@ -725,8 +715,8 @@ static void list_kernels(struct gw *gw, struct http_req *r, const char *const *p
 {
     (void)p;
     json_t *a = json_array();
-    list_foreach(it, &gw->kernels->all)
-        json_array_append_new(a, kernel_rest_model(container_of(it, struct kernel, link)));
+    list_foreach_entry(struct kernel, kernel, &gw->kernels->all, link)
+        json_array_append_new(a, kernel_rest_model(kernel));
     http_reply_json(r, 200, a);
 }
 
@@ -913,9 +903,7 @@ static int is_idle(const struct kernel *k, int64_t idle_us)
 static void cull(void *arg)
 {
     struct gw *gw = arg;
-    list_foreach(it, &gw->kernels->all)
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, &gw->kernels->all, link) {
         int64_t idle_us = sys.wall_us() - k->last_activity_us;
         if (!gw->shim)
             return;
@@ -930,9 +918,8 @@ static void cull(void *arg)
 
 static bool has_busy_kernel(const struct gw *gw)
 {
-    list_foreach(it, &gw->kernels->all)
-    {
-        if (is_at_work(container_of(it, struct kernel, link)->model)) /* also while queued */
+    list_foreach_entry(struct kernel, kernel, &gw->kernels->all, link) {
+        if (is_at_work(kernel->model)) /* also while queued */
             return true;
     }
     return false;
@@ -966,10 +953,9 @@ void kernels_free(struct kernels *ks)
     loop_timer_stop(ks->cull);
     loop_timer_stop(ks->reconnect);
     list_foreach(it, &ks->starting) list_remove(it);
-    list_foreach(it, &ks->all) remove_kernel(container_of(it, struct kernel, link));
-    list_foreach(it, &ks->hosts)
-    {
-        struct host *h = container_of(it, struct host, link);
+    list_foreach_entry(struct kernel, kernel, &ks->all, link)
+        remove_kernel(kernel);
+    list_foreach_entry(struct host, h, &ks->hosts, link) {
         free(h->name);
         free(h);
     }

@@ -13,9 +13,7 @@ static void list_models(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)p;
     json_t *a = json_array();
-    list_foreach(it, kernels_list(gw))
-    {
-        const struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         json_t *m = json_copy(k->model);
         json_object_del(m, "relaunch"); /* its environment may hold secrets */
         json_object_set_new(m, "head", json_integer((json_int_t)k->head));

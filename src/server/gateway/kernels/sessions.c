@@ -19,9 +19,7 @@ struct found {
 
 static struct found find_by(const struct gw *gw, const char *key, const char *value)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         size_t i;
         json_t *s;
         json_array_foreach(kernel_sessions(k), i, s)
@@ -36,9 +34,7 @@ static struct found find_by(const struct gw *gw, const char *key, const char *va
 /* The kernel other than `except` that has session `id`; NULL when none. */
 static struct kernel *kernel_with(const struct gw *gw, const char *id, const struct kernel *except)
 {
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         size_t i;
         json_t *s;
         json_array_foreach(kernel_sessions(k), i, s)
@@ -80,9 +76,7 @@ static void list_sessions(struct gw *gw, struct http_req *r, const char *const *
 {
     (void)p;
     json_t *a = json_array();
-    list_foreach(it, kernels_list(gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
         size_t i;
         json_t *s;
         json_array_foreach(kernel_sessions(k), i, s) json_array_append_new(a, model(k, s));
@@ -182,10 +176,8 @@ static void leave(struct http_req *r, json_t *record, struct kernel *old, struct
 /* The same answer for all who asked for one session. */
 static void answer_start(struct call *c, const struct err *e, struct kernel *k)
 {
-    list_foreach(it, &c->waiting)
-    {
-        answer_start(container_of(it, struct call, link), e, k);
-    }
+    list_foreach_entry(struct call, call, &c->waiting, link)
+        answer_start(call, e, k);
     struct found f = {k, c->record, 0};
     if (e)
         reply_start_error(c->r, e);
@@ -225,12 +217,9 @@ static struct call *new_call(struct gw *gw, struct http_req *r, const char *sess
 /* The first request for a session of this path whose kernel is still on its way; NULL: none. */
 static struct call *start_of(const struct gw *gw, const char *path)
 {
-    list_foreach(it, &gw->session_starts)
-    {
-        struct call *c = container_of(it, struct call, link);
+    list_foreach_entry(struct call, c, &gw->session_starts, link)
         if (!c->session_id && !strcmp(json_get_str(c->record, "path", ""), path))
             return c;
-    }
     return NULL;
 }
 

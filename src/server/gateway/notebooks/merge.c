@@ -99,7 +99,8 @@ void merge_free(struct merge *m)
     m->closing = 1;
     while (m->active)
         uv_run(m->gw->loop, UV_RUN_ONCE);
-    list_foreach(it, &m->trackers) tracker_free(container_of(it, struct tracker, link));
+    list_foreach_entry(struct tracker, tracker, &m->trackers, link)
+        tracker_free(tracker);
     free(m);
 }
 
@@ -107,12 +108,9 @@ static struct tracker *find(const struct gw *gw, const char *kid)
 {
     if (!gw->merge)
         return NULL;
-    list_foreach(it, &gw->merge->trackers)
-    {
-        struct tracker *tk = container_of(it, struct tracker, link);
+    list_foreach_entry(struct tracker, tk, &gw->merge->trackers, link)
         if (!tk->gone && strcmp(tk->kid, kid) == 0)
             return tk;
-    }
     return NULL;
 }
 
@@ -470,9 +468,7 @@ void merge_flush_all(struct gw *gw)
 {
     if (!gw->merge)
         return;
-    list_foreach(it, &gw->merge->trackers)
-    {
-        struct tracker *tk = container_of(it, struct tracker, link);
+    list_foreach_entry(struct tracker, tk, &gw->merge->trackers, link) {
         struct pathlocks *locks = gw->merge->locks;
         if (tk->busy || !tk->t || !tk->loaded || pathlock_busy(locks, tk->path)) {
             tk->again = tk->busy;
@@ -499,20 +495,15 @@ static int is_of(const struct tracker *tk, const char *path)
  * read, and one that somebody has taken before a folder above the notebook was renamed. */
 static int all_free(const struct merge *m, const char *path)
 {
-    list_foreach(it, (struct list *)&m->trackers)
-    {
-        const struct tracker *tk = container_of(it, struct tracker, link);
+    list_foreach_entry(const struct tracker, tk, &m->trackers, link)
         if (is_of(tk, path) && (tk->busy || !tk->loaded))
             return 0;
-    }
     return 1;
 }
 
 static void take_trackers(struct merge_hold *h)
 {
-    list_foreach(it, &h->m->trackers)
-    {
-        struct tracker *tk = container_of(it, struct tracker, link);
+    list_foreach_entry(struct tracker, tk, &h->m->trackers, link) {
         if (!is_of(tk, h->path))
             continue;
         h->trackers = xrealloc(h->trackers, (h->n + 1) * sizeof *h->trackers);
@@ -527,9 +518,7 @@ static void take_trackers(struct merge_hold *h)
 
 static void serve_holds(struct merge *m)
 {
-    list_foreach(it, &m->holds)
-    {
-        struct merge_hold *h = container_of(it, struct merge_hold, link);
+    list_foreach_entry(struct merge_hold, h, &m->holds, link) {
         if (!all_free(m, h->path))
             continue;
         list_remove(&h->link);
@@ -578,9 +567,7 @@ void merge_renamed(struct gw *gw, const char *from, const char *to)
     if (!gw->merge)
         return;
     size_t n = strlen(from);
-    list_foreach(it, &gw->merge->trackers)
-    {
-        struct tracker *tk = container_of(it, struct tracker, link);
+    list_foreach_entry(struct tracker, tk, &gw->merge->trackers, link) {
         if (!tk->path || strncmp(tk->path, from, n) != 0 || (tk->path[n] && tk->path[n] != '/'))
             continue;
         char *moved = xasprintf("%s%s", to, tk->path + n);

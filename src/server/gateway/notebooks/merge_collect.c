@@ -40,9 +40,7 @@ int merge_collect(const char *dir, uint64_t from, int64_t since_us, json_t **ret
     uint64_t next = next_start(t);
     int truncated = rc > 0 && next <= from; /* reading it again would get no further */
     json_t *cells = json_array();
-    list_foreach(it, &t->execs)
-    {
-        struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(struct exec, x, &t->execs, link) {
         x->done |= truncated;
         if (x->started && (!x->done || truncated || x->changed_us >= since_us))
             json_array_append_new(cells, describe(x));

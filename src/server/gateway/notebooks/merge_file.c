@@ -142,9 +142,7 @@ static int flush_write(const struct cenv *env, const char *path, struct flush *f
 /* Outputs that the file cannot take must not fill the memory. */
 static void give_up(struct track *t)
 {
-    list_foreach(it, &t->execs)
-    {
-        struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(struct exec, x, &t->execs, link) {
         if (track_bytes(t) < MERGE_MEMORY)
             return;
         if (x->fold) {
@@ -166,9 +164,7 @@ int merge_tracks_flush(const struct cenv *env, const char *path, struct track *c
     int rc = disk_read(env, path, &f.disk, e);
     json_t *matched = merge_add_ids(f.disk.nb, tracks, n);
     for (size_t i = 0; rc == 0 && i < n; i++) {
-        list_foreach(it, &tracks[i]->execs)
-        {
-            struct exec *x = container_of(it, struct exec, link);
+        list_foreach_entry(struct exec, x, &tracks[i]->execs, link) {
             x->verdict = VERDICT_NONE;
             if (x->dirty)
                 put_exec(&f, tracks[i], x);
@@ -178,9 +174,7 @@ int merge_tracks_flush(const struct cenv *env, const char *path, struct track *c
     if (rc == 0 && json_object_size(f.cells))
         rc = flush_write(env, path, &f, e);
     for (size_t i = 0; i < n; i++) {
-        list_foreach(it, &tracks[i]->execs)
-        {
-            struct exec *x = container_of(it, struct exec, link);
+        list_foreach_entry(struct exec, x, &tracks[i]->execs, link) {
             if (rc == 0 && x->verdict == VERDICT_WRITTEN)
                 in_file(tracks[i], x, x->saved);
             x->verdict = VERDICT_NONE;
@@ -217,11 +211,8 @@ void merge_seen(const struct cenv *env, const char *path, struct merge_hold *h)
 {
     pins_seen(env->pins, path);
     for (size_t i = 0; h && i < h->n; i++) {
-        list_foreach(it, &h->tracks[i]->execs)
-        {
-            struct exec *x = container_of(it, struct exec, link);
+        list_foreach_entry(struct exec, x, &h->tracks[i]->execs, link)
             x->seen = x->done && !x->dirty;
-        }
     }
 }
 
@@ -316,8 +307,8 @@ json_t *merge_save(const struct cenv *env, const char *path, struct merge_hold *
     size_t i;
     json_t *cell;
     for (size_t k = 0; h && k < h->n; k++)
-        list_foreach(it, &h->tracks[k]->execs) container_of(it, struct exec, link)->verdict =
-            VERDICT_NONE;
+        list_foreach_entry(struct exec, exec, &h->tracks[k]->execs, link)
+            exec->verdict = VERDICT_NONE;
     json_t *matched = h ? merge_add_ids(nb, h->tracks, h->n) : NULL;
     if (h)
         json_decref(merge_add_ids(s.disk.nb, h->tracks, h->n)); /* that copy is only read */

@@ -47,9 +47,7 @@ json_t *merge_add_ids(json_t *nb, struct track *const *tracks, size_t n)
         sha256_hex(source, strlen(source), all[count++].source);
     }
     for (i = 0; count && i < n; i++) {
-        list_foreach(it, &tracks[i]->execs)
-        {
-            const struct exec *x = container_of(it, struct exec, link);
+        list_foreach_entry(const struct exec, x, &tracks[i]->execs, link) {
             cell = find_cell(all, count, x);
             if (!cell)
                 continue;

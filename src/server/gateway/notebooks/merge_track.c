@@ -30,7 +30,8 @@ void track_free(struct track *t)
 {
     if (!t)
         return;
-    list_foreach(it, &t->execs) track_drop(t, container_of(it, struct exec, link));
+    list_foreach_entry(struct exec, exec, &t->execs, link)
+        track_drop(t, exec);
     jreader_close(t->reader);
     json_decref(t->widgets);
     free(t->dir);
@@ -39,12 +40,9 @@ void track_free(struct track *t)
 
 struct exec *track_exec(const struct track *t, const char *cell_id)
 {
-    list_foreach(it, &t->execs)
-    {
-        struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(struct exec, x, &t->execs, link)
         if (strcmp(x->cell_id, cell_id) == 0)
             return x;
-    }
     return NULL;
 }
 
@@ -62,9 +60,7 @@ static struct exec *by_request(const struct track *t, const char *msg_id)
  * then left in the journal. */
 static void limit_execs(struct track *t)
 {
-    list_foreach(it, &t->execs)
-    {
-        struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(struct exec, x, &t->execs, link) {
         if (t->nexecs <= MERGE_EXECS_MAX)
             return;
         if (x->done && !x->dirty)
@@ -175,9 +171,7 @@ static void update_displays(struct track *t, const struct exec *own, const struc
     if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", "");
-    list_foreach(it, &t->execs)
-    {
-        struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(struct exec, x, &t->execs, link) {
         if (x != own && x->fold &&
             nb_cell_update_display(x->fold, id, json_object_get(content, "data"),
                                    json_object_get(content, "metadata")))
@@ -265,30 +259,26 @@ int track_advance(struct track *t, size_t budget, struct err *e)
 
 int track_dirty(const struct track *t)
 {
-    list_foreach(it, &t->execs) if (container_of(it, struct exec, link)->dirty) return 1;
+    list_foreach_entry(struct exec, exec, &t->execs, link)
+        if (exec->dirty)
+            return 1;
     return 0;
 }
 
 size_t track_bytes(const struct track *t)
 {
     size_t sum = 0;
-    list_foreach(it, &t->execs)
-    {
-        const struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(const struct exec, x, &t->execs, link)
         sum += x->fold ? nb_cell_bytes(x->fold) : 0;
-    }
     return sum;
 }
 
 uint64_t track_position(const struct track *t)
 {
     uint64_t pos = t->next;
-    list_foreach(it, &t->execs)
-    {
-        const struct exec *x = container_of(it, struct exec, link);
+    list_foreach_entry(const struct exec, x, &t->execs, link)
         if ((x->dirty || x->fold || !x->done) && x->first < pos)
             pos = x->first;
-    }
     return pos;
 }
 

@@ -31,7 +31,8 @@ struct pathlocks *pathlocks_new(void)
 
 static void lock_free(struct lock *k)
 {
-    list_foreach(it, &k->waiters) free(container_of(it, struct waiter, link));
+    list_foreach_entry(struct waiter, waiter, &k->waiters, link)
+        free(waiter);
     list_remove(&k->link);
     free(k->path);
     free(k);
@@ -41,18 +42,16 @@ void pathlocks_free(struct pathlocks *l)
 {
     if (!l)
         return;
-    list_foreach(it, &l->locks) lock_free(container_of(it, struct lock, link));
+    list_foreach_entry(struct lock, lock, &l->locks, link)
+        lock_free(lock);
     free(l);
 }
 
 static struct lock *find(const struct pathlocks *l, const char *path)
 {
-    list_foreach(it, &l->locks)
-    {
-        struct lock *k = container_of(it, struct lock, link);
+    list_foreach_entry(struct lock, k, &l->locks, link)
         if (strcmp(k->path, path) == 0)
             return k;
-    }
     return NULL;
 }
 

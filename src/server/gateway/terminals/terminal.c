@@ -26,9 +26,8 @@ static void on_poll(uv_poll_t *poll, int status, int events);
 static size_t least_pending(const struct terminal *t)
 {
     size_t least = SIZE_MAX;
-    list_foreach(it, (struct list *)&t->clients)
-    {
-        size_t n = ws_pending(container_of(it, struct terminal_client, link)->ws);
+    list_foreach_entry(struct terminal_client, client, &t->clients, link) {
+        size_t n = ws_pending(client->ws);
         least = n < least ? n : least;
     }
     return least == SIZE_MAX ? 0 : least;
@@ -51,9 +50,7 @@ void terminal_flow(struct terminal *t)
 
 static void broadcast(struct terminal *t, const char *text, size_t len)
 {
-    list_foreach(it, &t->clients)
-    {
-        struct terminal_client *c = container_of(it, struct terminal_client, link);
+    list_foreach_entry(struct terminal_client, c, &t->clients, link) {
         if (ws_pending(c->ws) > CLIENT_LOST) {
             ws_close(c->ws, 1011, "the client is not reading output");
             continue;
@@ -210,9 +207,7 @@ void terminal_end(struct terminal *t)
     /* in this order, and both now: the descriptor's number may soon be another's */
     uv_close((uv_handle_t *)t->poll, on_closed);
     close(t->fd); /* the kernel hangs up as well */
-    list_foreach(it, &t->clients)
-    {
-        struct terminal_client *c = container_of(it, struct terminal_client, link);
+    list_foreach_entry(struct terminal_client, c, &t->clients, link) {
         list_remove(&c->link);
         c->term = NULL;
         ws_send_text(c->ws, over, sizeof over - 1);

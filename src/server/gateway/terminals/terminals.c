@@ -27,12 +27,9 @@ static void on_child(uv_signal_t *s, int signum)
     struct list *both[] = {&ts->list, &ts->dying};
     (void)signum;
     for (size_t i = 0; i < COUNTOF(both); i++) {
-        list_foreach(it, both[i])
-        {
-            struct terminal *t = container_of(it, struct terminal, link);
+        list_foreach_entry(struct terminal, t, both[i], link)
             if (t->pid)
                 terminal_reap(t);
-        }
     }
 }
 
@@ -40,9 +37,7 @@ static void cull(void *arg)
 {
     struct terminals *ts = arg;
     int64_t limit_us = ts->gw->conf->cull_terminals * 1000000;
-    list_foreach(it, &ts->list)
-    {
-        struct terminal *t = container_of(it, struct terminal, link);
+    list_foreach_entry(struct terminal, t, &ts->list, link) {
         if (sys.wall_us() - t->last_activity_us < limit_us)
             continue;
         log_info("idle terminal closed", "name", t->name, NULL);
@@ -79,18 +74,14 @@ void terminals_free(struct terminals *ts)
     if (!ts)
         return;
     loop_timer_stop(ts->cull);
-    list_foreach(it, &ts->list)
-    {
-        terminal_end(container_of(it, struct terminal, link));
-    }
+    list_foreach_entry(struct terminal, terminal, &ts->list, link)
+        terminal_end(terminal);
     for (int ms = 0; !list_empty(&ts->dying) && ms < QUIT_MS; ms += 10) {
         on_child(&ts->child, SIGCHLD);
         usleep(10000);
     }
-    list_foreach(it, &ts->dying)
-    {
-        terminal_kill(container_of(it, struct terminal, link));
-    }
+    list_foreach_entry(struct terminal, terminal, &ts->dying, link)
+        terminal_kill(terminal);
     ts->gw->terminals = NULL;
     uv_close((uv_handle_t *)&ts->child, on_signal_closed);
 }
@@ -102,12 +93,9 @@ int terminals_count(const struct gw *gw)
 
 static struct terminal *find(const struct gw *gw, const char *name)
 {
-    list_foreach(it, &gw->terminals->list)
-    {
-        struct terminal *t = container_of(it, struct terminal, link);
+    list_foreach_entry(struct terminal, t, &gw->terminals->list, link)
         if (!strcmp(t->name, name))
             return t;
-    }
     return NULL;
 }
 
@@ -133,10 +121,8 @@ static void list_all(struct gw *gw, struct http_req *r, const char *const *p)
     if (!offered(gw, r))
         return;
     json_t *a = json_array();
-    list_foreach(it, &gw->terminals->list)
-    {
-        json_array_append_new(a, model(container_of(it, struct terminal, link)));
-    }
+    list_foreach_entry(struct terminal, terminal, &gw->terminals->list, link)
+        json_array_append_new(a, model(terminal));
     http_reply_json(r, 200, a);
 }
 
