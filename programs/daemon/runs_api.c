@@ -71,8 +71,8 @@ static json_t *list_runs(const struct gw *gw, struct run_table *table)
 {
     json_t *list = run_table_list(table, MEASURING_US), *rows = json_object_get(list, "runs");
     struct store_usage usage = {0};
-    for (size_t i = 0; i < json_array_size(rows); i++)
-        add_notebook(gw, json_array_get(rows, i));
+    json_foreach_item(row, rows)
+        add_notebook(gw, row);
     if (table->sources.store)
         store_usage(table->sources.store, &usage);
     json_object_set_new(list, "stored", json_integer((json_int_t)usage.bytes));

@@ -272,17 +272,17 @@ void cli_format_rows(struct buf *out, const json_t *rows, const struct cli_colum
     autofree size_t *width = xcalloc(n, sizeof(*width));
     for (size_t c = 0; c < n; c++) {
         width[c] = strlen(columns[c].title);
-        for (size_t r = 0; r < json_array_size(rows); r++) {
-            autofree char *text = cell_text(json_array_get(rows, r), columns[c].key);
+        json_foreach_item(row, rows) {
+            autofree char *text = cell_text(row, columns[c].key);
             size_t w = terminal_text_width(text);
             width[c] = w > width[c] ? w : width[c];
         }
     }
     for (size_t c = 0; c < n; c++)
         table_cell(out, columns[c].title, width[c], columns[c].right, c + 1 == n);
-    for (size_t r = 0; r < json_array_size(rows); r++)
+    json_foreach_item(item, rows)
         for (size_t c = 0; c < n; c++) {
-            autofree char *text = cell_text(json_array_get(rows, r), columns[c].key);
+            autofree char *text = cell_text(item, columns[c].key);
             table_cell(out, text, width[c], columns[c].right, c + 1 == n);
         }
 }

@@ -195,8 +195,8 @@ static void deliver_output(struct front *f, struct jmsg *m, const struct jhead *
     publish(f, m);
     if (!f->interactive || strcmp(h->msg_type, "execute_input") != 0)
         return;
-    for (size_t i = 0; i < json_array_size(f->late_notices); i++)
-        publish_beside(f, m, "display_data", json_array_get(f->late_notices, i));
+    json_foreach_item(late_notice, f->late_notices)
+        publish_beside(f, m, "display_data", late_notice);
     json_array_clear(f->late_notices);
 }
 

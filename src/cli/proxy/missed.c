@@ -75,8 +75,8 @@ static void show_output(const struct missed *s, const char *type, const json_t *
 {
     if (!strcmp(type, "error")) {
         const json_t *lines = json_object_get(content, "traceback");
-        for (size_t i = 0; i < json_array_size(lines); i++) {
-            const char *line = json_string_value(json_array_get(lines, i));
+        json_foreach_item(item, lines) {
+            const char *line = json_string_value(item);
             autojson json_t *text = json_pack("{s:s,s:s+}", "name", "stderr", "text", line, "\n");
             front_send(s->front, s->host, JCHAN_IOPUB, "stream", text);
         }

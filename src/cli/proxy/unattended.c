@@ -52,8 +52,7 @@ bool unattended_find(struct identity *identity, const struct kern_conf *conf,
         return false;
     if (ask_kernels(identity->cli, &kernels, &e) < 0)
         log_warn("cannot check for a running kernel of this notebook", "reason", e.msg, NULL);
-    for (size_t i = 0; i < json_array_size(kernels); i++) {
-        const json_t *model = json_array_get(kernels, i);
+    json_foreach_item(model, kernels) {
         if (!is_adoptable(model, identity, conf))
             continue;
         long long from = json_get_int(json_object_get(model, "annotation"), "unattended", 1);

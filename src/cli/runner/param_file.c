@@ -58,8 +58,8 @@ static int fits_when_expanded(struct reader *r, json_t *value, int depth)
     r->expansion += NODE_BYTES + json_string_length(value);
     if (depth > DEPTH_MAX || r->expansion > EXPANSION_MAX)
         return 0;
-    for (size_t i = 0; i < json_array_size(value); i++)
-        if (!fits_when_expanded(r, json_array_get(value, i), depth + 1))
+    json_foreach_item(entry, value)
+        if (!fits_when_expanded(r, entry, depth + 1))
             return 0;
     json_object_foreach(value, key, item)
     {

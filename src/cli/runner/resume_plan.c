@@ -74,8 +74,7 @@ static json_t *counted_cells(const json_t *notebook)
 
 static const json_t *recorded_for(const json_t *recorded, size_t cell)
 {
-    for (size_t i = 0; i < json_array_size(recorded); i++) {
-        const json_t *entry = json_array_get(recorded, i);
+    json_foreach_item(entry, recorded) {
         if (json_get_int(entry, "cell", 0) == (int64_t)cell &&
             json_is_array(json_object_get(entry, "was")))
             return entry;
@@ -113,8 +112,8 @@ static json_t *find_corrections(const json_t *cells, const json_t *old, struct r
 
 static bool contains(const json_t *array, const json_t *value)
 {
-    for (size_t i = 0; i < json_array_size(array); i++)
-        if (json_equal(json_array_get(array, i), value))
+    json_foreach_item(item, array)
+        if (json_equal(item, value))
             return true;
     return false;
 }
@@ -142,8 +141,8 @@ static void find_place(struct resume_plan *plan, const json_t *notebook, const j
 {
     autojson json_t *cells = counted_cells(notebook);
     autojson json_t *output = json_deep_copy(old), *history = json_deep_copy(versions);
-    for (size_t i = 0; i < json_array_size(plan->corrections); i++)
-        backdate(json_array_get(plan->corrections, i), cells, output, history);
+    json_foreach_item(correction, plan->corrections)
+        backdate(correction, cells, output, history);
     size_t same = nbresume_same(notebook, output, rules.allow_errors);
     plan->version = nbresume_version(notebook, history, same, rules.allow_errors, &plan->done);
     const json_t *own = json_object_get(json_object_get(old, "metadata"), "reitos");
@@ -209,8 +208,7 @@ void resume_plan_drop_edits(struct resume_plan *plan, json_t *notebook, const js
         json_array_remove(plan->corrections, i);
     }
     json_array_clear(plan->pending);
-    for (size_t i = 0; i < json_array_size(versions); i++) {
-        const json_t *version = json_array_get(versions, i);
+    json_foreach_item(version, versions) {
         if (json_get_int(version, "version", 0) == (int64_t)plan->autosave)
             json_object_set(json_array_get(cells, plan->done), "source",
                             json_object_get(version, "source"));

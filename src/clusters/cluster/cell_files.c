@@ -32,9 +32,8 @@ static json_t *signature_of(const char *path)
 static void examine(void *arg)
 {
     struct examination *x = arg;
-    for (size_t i = 0; i < json_array_size(x->paths); i++)
-        json_array_append_new(x->signatures,
-                              signature_of(json_string_value(json_array_get(x->paths, i))));
+    json_foreach_item(path, x->paths)
+        json_array_append_new(x->signatures, signature_of(json_string_value(path)));
 }
 
 static void report(struct examination *x, json_t *signatures)

@@ -76,8 +76,8 @@ int node_lines(struct buf *in, int (*line)(void *arg, char *text, struct err *e)
 static int says_down(const struct peer *p, const char *name)
 {
     const json_t *down = json_object_get(p->load, "down");
-    for (size_t i = 0; i < json_array_size(down); i++) {
-        const char *missed = json_string_value(json_array_get(down, i));
+    json_foreach_item(item, down) {
+        const char *missed = json_string_value(item);
         if (missed && !strcmp(missed, name))
             return 1;
     }

@@ -164,8 +164,8 @@ json_t *nb_new(void)
 
 static int is_multiline_string(const json_t *value)
 {
-    for (size_t i = 0; i < json_array_size(value); i++)
-        if (!json_is_string(json_array_get(value, i)))
+    json_foreach_item(item, value)
+        if (!json_is_string(item))
             return 0;
     return json_is_string(value) || json_is_array(value);
 }

@@ -88,8 +88,8 @@ void notebook_file_free(struct notebook_file *f)
 
 static bool has_hash(const json_t *hashes, json_int_t hash)
 {
-    for (size_t i = 0; i < json_array_size(hashes); i++)
-        if (json_integer_value(json_array_get(hashes, i)) == hash)
+    json_foreach_item(item, hashes)
+        if (json_integer_value(item) == hash)
             return true;
     return false;
 }
@@ -107,8 +107,8 @@ static void add_hash(json_t *hashes, const char *text, size_t length)
 size_t notebook_hashes_shared(const json_t *a, const json_t *b)
 {
     size_t shared = 0;
-    for (size_t i = 0; i < json_array_size(a); i++)
-        shared += has_hash(b, json_integer_value(json_array_get(a, i)));
+    json_foreach_item(item, a)
+        shared += has_hash(b, json_integer_value(item));
     return shared;
 }
 
@@ -153,9 +153,9 @@ static void hash_cell(struct notebook_file *f, const json_t *cell)
     autobuf struct buf source = BUF_INIT(READ_MAX);
     const json_t *lines = json_object_get(cell, "source");
     buf_add(&source, "%s", json_get_str(cell, "source", ""));
-    for (size_t i = 0; i < json_array_size(lines); i++)
-        if (json_is_string(json_array_get(lines, i)))
-            buf_add(&source, "%s", json_string_value(json_array_get(lines, i)));
+    json_foreach_item(line, lines)
+        if (json_is_string(line))
+            buf_add(&source, "%s", json_string_value(line));
     notebook_hash_source(f->sources, buf_str(&source));
 }
 
@@ -174,8 +174,8 @@ void notebook_file_read(struct notebook_file *f)
         return;
     f->ids = json_array();
     f->sources = json_array();
-    for (size_t i = 0; i < json_array_size(cells); i++)
-        hash_cell(f, json_array_get(cells, i));
+    json_foreach_item(cell, cells)
+        hash_cell(f, cell);
 }
 
 /* ---- identity ---- */

@@ -423,11 +423,9 @@ static void attach_path(struct rebuild *r, const struct family *f)
     bool is_attached = !strcmp(owner, lineage) || !has_work(r, owner);
     if (is_attached)
         put(r, "notebook", path, own);
-    for (size_t i = 0; i < json_array_size(r->report); i++) {
-        json_t *row = json_array_get(r->report, i);
+    json_foreach_item(row, r->report)
         if (!strcmp(json_get_str(row, "lineage", ""), lineage))
             json_object_set_new(row, "attached", json_boolean(is_attached));
-    }
 }
 
 /* ---- all ---- */

@@ -126,8 +126,8 @@ static int repair_files(struct repair *r, struct err *e)
 
 static void mark_lost(json_t *texts, const json_t *versions)
 {
-    for (size_t i = 0; i < json_array_size(versions); i++) {
-        const char *key = json_get_str(json_array_get(versions, i), "key", "");
+    json_foreach_item(version, versions) {
+        const char *key = json_get_str(version, "key", "");
         autojson json_t *record = records_parse(texts, key);
         json_object_set_new(record, "lost", json_true());
         autofree char *text = json_text(record);

@@ -32,9 +32,9 @@ static void report(const struct err *e)
 static void remove_renamed(void *arg)
 {
     const struct sweep *s = arg;
-    for (size_t i = 0; i < json_array_size(s->renamed); i++) {
+    json_foreach_item(item, s->renamed) {
         struct err e = {0};
-        if (fs_remove_tree(&s->root, json_string_value(json_array_get(s->renamed, i)), &e) < 0)
+        if (fs_remove_tree(&s->root, json_string_value(item), &e) < 0)
             report(&e);
     }
 }

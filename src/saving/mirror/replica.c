@@ -51,8 +51,8 @@ json_t *replica_kernels(const struct replica *r)
     json_t *kernels = json_object();
     autojson json_t *jobs = private_shim_list(r->source->data);
     add_kernels(kernels, r->source->data);
-    for (size_t i = 0; i < json_array_size(jobs); i++)
-        add_kernels(kernels, json_string_value(json_array_get(jobs, i)));
+    json_foreach_item(job, jobs)
+        add_kernels(kernels, json_string_value(job));
     return kernels;
 }
 

@@ -52,8 +52,8 @@ static json_t *list_current(const json_t *lineage)
 static bool can_resume(const struct rollback *r, const json_t *records, const json_t *lineage)
 {
     autojson json_t *numbers = list_current(lineage);
-    for (size_t i = 0; i < json_array_size(numbers); i++)
-        if (!is_whole(r, find_version(r, records, json_integer_value(json_array_get(numbers, i)))))
+    json_foreach_item(number, numbers)
+        if (!is_whole(r, find_version(r, records, json_integer_value(number))))
             return false;
     return true;
 }
@@ -79,9 +79,8 @@ static bool loses_nothing(const struct rollback *r, int64_t head, int64_t earlie
 static bool restore_versions(struct rollback *r, const json_t *lineage)
 {
     autojson json_t *numbers = list_current(lineage), *restored = json_object();
-    for (size_t i = 0; i < json_array_size(numbers); i++) {
-        autofree char *key =
-            versions_key(r->lineage, json_integer_value(json_array_get(numbers, i)));
+    json_foreach_item(number, numbers) {
+        autofree char *key = versions_key(r->lineage, json_integer_value(number));
         json_t *old = json_object_get(r->earlier, key), *now = json_object_get(r->records, key);
         if (now && field_of(now, "time") != field_of(old, "time"))
             return false; /* the two writers have numbered their versions differently */

@@ -86,9 +86,9 @@ static json_t *unknown_files(const json_t *manifest, const json_t *other)
 
 static bool share_member(const json_t *a, const json_t *b)
 {
-    for (size_t i = 0; i < json_array_size(a); i++)
-        for (size_t k = 0; k < json_array_size(b); k++)
-            if (json_equal(json_array_get(a, i), json_array_get(b, k)))
+    json_foreach_item(item, a)
+        json_foreach_item(entry, b)
+            if (json_equal(item, entry))
                 return true;
     return false;
 }

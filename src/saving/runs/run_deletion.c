@@ -123,8 +123,8 @@ static void plan_script(struct run_deletion *d, const struct run_history *h)
     json_object_set_new(d->histories, h->id, json_true());
     for (size_t i = 0; i < h->version_count; i++)
         add_change(d, version_key(h->id, h->versions[i].number), NULL, META_ANY);
-    for (size_t i = 0; i < json_array_size(h->records.keys); i++) {
-        const char *key = json_string_value(json_array_get(h->records.keys, i));
+    json_foreach_item(item, h->records.keys) {
+        const char *key = json_string_value(item);
         add_change(d, xstrdup(key), NULL, META_ANY);
     }
     if (!owns_path(h))
@@ -206,8 +206,8 @@ static void remove_files(void *arg)
         if (run_files_remove_matches(undo_logs, id, "", &e) < 0)
             d->e = e;
     }
-    for (size_t i = 0; i < json_array_size(d->run_files); i++)
-        if (run_files_remove(json_string_value(json_array_get(d->run_files, i)), &e) < 0)
+    json_foreach_item(run_file, d->run_files)
+        if (run_files_remove(json_string_value(run_file), &e) < 0)
             d->e = e;
     child_runs_remove_files(d->conf.data, lead);
     if (d->e.code)

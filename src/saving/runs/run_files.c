@@ -110,8 +110,8 @@ static json_t *list_matches(const char *folder, const char *stem, const char *pa
 bool run_files_has_attempt(const char *job)
 {
     autojson json_t *names = list_matches(job, "attempt-", "*");
-    for (size_t i = 0; i < json_array_size(names); i++) {
-        const char *name = json_string_value(json_array_get(names, i));
+    json_foreach_item(item, names) {
+        const char *name = json_string_value(item);
         autofree char *settings = xasprintf("%s/%s/job", job, name);
         autofree char *lock = xasprintf("%s/%s/running", job, name);
         if (access(settings, F_OK) < 0) /* testing its lock could keep it from taking that */

@@ -31,9 +31,9 @@ static json_t *describe_stack(const json_t *status)
 {
     const json_t *given = json_object_get(json_object_get(status, "stall"), "stack");
     json_t *lines = json_array();
-    for (size_t i = 0; i < json_array_size(given); i++)
-        if (json_is_string(json_array_get(given, i)))
-            json_array_append_new(lines, json_deep_copy(json_array_get(given, i)));
+    json_foreach_item(item, given)
+        if (json_is_string(item))
+            json_array_append_new(lines, json_deep_copy(item));
     return json_pack("{s:I,s:o}", "rank",
                      (json_int_t)json_get_int(json_object_get(status, "progress"), "rank", 0),
                      "lines", lines);

@@ -186,8 +186,8 @@ static void find_kernel(const struct run_processes *p, struct run_history *h)
     const char *found = NULL;
     if (h->state.process == PROCESS_ALIVE)
         found = json_get_str(h->state.status, "kernel", NULL);
-    for (size_t i = 0; i < json_array_size(h->records.keys); i++) {
-        const char *key = json_string_value(json_array_get(h->records.keys, i));
+    json_foreach_item(item, h->records.keys) {
+        const char *key = json_string_value(item);
         if (fnmatch("kernel/*", key, FNM_PATHNAME) != 0)
             continue;
         const char *id = basename(key);

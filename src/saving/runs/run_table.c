@@ -39,10 +39,8 @@ void run_table_build(struct run_catalog *c, const struct run_sources *sources,
                      struct run_table *ret)
 {
     autojson json_t *kernels = json_object(), *private_shims = private_shim_list(sources->data);
-    for (size_t i = 0; i < json_array_size(sources->kernels); i++) {
-        json_t *model = json_array_get(sources->kernels, i);
+    json_foreach_item(model, sources->kernels)
         json_object_set(kernels, json_get_str(model, "id", ""), model);
-    }
     struct run_processes processes = {.data = sources->data,
                                       .kernels = kernels,
                                       .leases = sources->leases,
@@ -95,8 +93,7 @@ static bool is_own_and_unstarted(const struct run_table *t, pid_t pid)
 static json_t *list_queued(const struct run_table *t)
 {
     json_t *rows = json_array();
-    for (size_t i = 0; i < json_array_size(t->sources.leases); i++) {
-        const json_t *lease = json_array_get(t->sources.leases, i);
+    json_foreach_item(lease, t->sources.leases) {
         const char *holder = json_get_str(lease, "kernel", "");
         if (strncmp(holder, LEASE_PREFIX, strlen(LEASE_PREFIX)) != 0 ||
             strcmp(json_get_str(lease, "state", ""), "waits") != 0)
@@ -195,8 +192,8 @@ int run_table_find(const struct run_table *t, const char *id, const struct run *
         }
     }
     autojson json_t *queued = list_queued(t);
-    for (size_t i = 0; i < json_array_size(queued); i++)
-        if (!strcmp(json_get_str(json_array_get(queued, i), "id", ""), id))
+    json_foreach_item(item, queued)
+        if (!strcmp(json_get_str(item, "id", ""), id))
             return err_set(e, ERR_CONFLICT, MSG_RUNS_STILL_QUEUED_TEXT, id + strlen(QUEUED_PREFIX));
     return err_set(e, ERR_NOT_FOUND, MSG_RUNS_NOT_FOUND_TEXT, id);
 }

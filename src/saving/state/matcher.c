@@ -64,10 +64,9 @@ static void add_ranges(struct matcher *m, struct file *file)
 {
     const json_t *list = json_object_get(file->offered, "ranges");
     m->ranges = xrealloc(m->ranges, (m->nranges + json_array_size(list) + 1) * sizeof *m->ranges);
-    for (size_t i = 0; i < json_array_size(list); i++) {
+    json_foreach_item(item, list) {
         json_int_t key, offset, end;
-        if (json_unpack(json_array_get(list, i), "[III]", &key, &offset, &end) == 0 &&
-            0 <= offset && offset < end)
+        if (json_unpack(item, "[III]", &key, &offset, &end) == 0 && 0 <= offset && offset < end)
             m->ranges[m->nranges++] =
                 (struct range){(uint64_t)key, (uint64_t)offset, (uint64_t)end, file};
     }

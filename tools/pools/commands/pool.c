@@ -120,8 +120,7 @@ static void print_ignored(const json_t *ignored)
     autojson json_t *by_reason = json_object();
     const char *reason;
     json_t *names;
-    for (size_t i = 0; i < json_array_size(ignored); i++) {
-        const json_t *entry = json_array_get(ignored, i);
+    json_foreach_item(entry, ignored) {
         reason = json_get_str(entry, "reason", "");
         const char *before = json_get_str(by_reason, reason, "");
         json_object_set_new(
@@ -143,16 +142,15 @@ static void print_devices(const struct cli *c, const json_t *result)
         {"note", "NOTE", 0}};
     const json_t *devices = json_object_get(result, "devices");
     const json_t *faults = json_object_get(result, "faults");
-    for (size_t i = 0; i < json_array_size(devices); i++) {
-        json_t *device = json_array_get(devices, i);
+    json_foreach_item(device, devices) {
         const char *expires = json_get_str(device, "expires", "");
         json_object_set_new(device, "expires",
                             json_sprintf("%.19s%s", expires, *expires ? "Z" : ""));
     }
     cli_print_rows(c, devices, columns, COUNTOF(columns));
     print_ignored(json_object_get(result, "ignored"));
-    for (size_t i = 0; i < json_array_size(faults); i++)
-        fprintf(stderr, "reitos pool: %s\n", json_string_value(json_array_get(faults, i)));
+    json_foreach_item(fault, faults)
+        fprintf(stderr, "reitos pool: %s\n", json_string_value(fault));
 }
 
 static void print_steps(const struct cli *c, const json_t *result)

@@ -96,13 +96,13 @@ static int get_machine(struct liqid *l, json_t **ret, struct err *e)
     int rc = get_rows(l, "machine", &machines, e);
     if (rc < 0)
         return rc;
-    for (size_t i = 0; i < json_array_size(machines); i++) {
-        if (!liqid_machine_matches(json_array_get(machines, i), l->machine_name))
+    json_foreach_item(machine, machines) {
+        if (!liqid_machine_matches(machine, l->machine_name))
             continue;
         if (found)
             return err_set(e, ERR_CONFIG, "%s has several machines named %s; set --pool-system",
                            l->origin, l->machine_name);
-        found = json_array_get(machines, i);
+        found = machine;
     }
     if (!found)
         return err_set(e, ERR_CONFIG, "%s has no machine named %s; set --pool-system", l->origin,
@@ -158,8 +158,7 @@ static int discover_blocks(struct fabric *f, struct block *blocks, json_t *ignor
     if ((rc = get_machine(l, &machine, e)) < 0 || (rc = get_rows(l, "status", &devices, e)) < 0 ||
         (rc = get_details(l, details, e)) < 0 || (rc = get_predevices(l, &predevices, e)) < 0)
         return rc;
-    for (size_t i = 0; i < json_array_size(devices); i++) {
-        const json_t *status = json_array_get(devices, i);
+    json_foreach_item(status, devices) {
         const char *name = json_get_str(status, "name", "");
         struct block block;
         if (!liqid_read_block(status, liqid_find_device(details, name),

@@ -60,9 +60,9 @@ json_t *liqid_find_device(const json_t *rows, const char *name)
 
 json_t *liqid_find_group(const json_t *groups, const json_t *machine)
 {
-    for (size_t i = 0; i < json_array_size(groups); i++)
-        if (has_same_id(json_array_get(groups, i), machine, "grp_id"))
-            return json_array_get(groups, i);
+    json_foreach_item(group, groups)
+        if (has_same_id(group, machine, "grp_id"))
+            return group;
     return NULL;
 }
 
@@ -81,10 +81,8 @@ enum block_state liqid_device_state(const json_t *predevice, const json_t *machi
 size_t liqid_count_gpus(const json_t *predevices, const json_t *machine)
 {
     size_t count = 0;
-    for (size_t i = 0; i < json_array_size(predevices); i++) {
-        const json_t *row = json_array_get(predevices, i);
+    json_foreach_item(row, predevices)
         count += field_is(row, "dev_type", "gpu") && has_same_id(row, machine, "mach_id");
-    }
     return count;
 }
 

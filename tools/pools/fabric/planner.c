@@ -259,8 +259,8 @@ static int find_device(const struct planner *p, const json_t *id, struct err *e)
 
 static int assign_named_devices(const struct planner *p, const json_t *ids, struct err *e)
 {
-    for (size_t i = 0; i < json_array_size(ids); i++) {
-        int index = find_device(p, json_array_get(ids, i), e);
+    json_foreach_item(id, ids) {
+        int index = find_device(p, id, e);
         if (index < 0)
             return index;
         const struct pool_device *d = &p->table->devices[index];
@@ -322,8 +322,8 @@ static int plan_detach(const struct planner *p, struct err *e)
 {
     const struct pool_request *r = p->request;
     struct pool_selector missing = r->selector;
-    for (size_t i = 0; i < json_array_size(r->devices); i++) {
-        int index = find_device(p, json_array_get(r->devices, i), e);
+    json_foreach_item(device, r->devices) {
+        int index = find_device(p, device, e);
         if (index < 0)
             return index;
         if (!pool_device_in(&p->table->devices[index], r->name))

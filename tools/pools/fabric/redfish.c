@@ -26,8 +26,7 @@ static int find_system(struct redfish *r, const json_t *root, struct err *e)
     int rc = redfish_get_members(r->session, redfish_id(json_object_get(root, "Systems")),
                                  r->can_expand, &systems, e);
     free(STEAL(r->system_uri));
-    for (size_t i = 0; i < json_array_size(systems); i++) {
-        const json_t *system = json_array_get(systems, i);
+    json_foreach_item(system, systems) {
         if (!redfish_system_matches(system, r->system_name))
             continue;
         if (r->system_uri && strcmp(r->system_uri, redfish_id(system)) != 0)
@@ -134,8 +133,7 @@ static json_t *collect_host_zones(const json_t *members, const json_t *system, c
 {
     json_t *zones = json_array();
     struct block device;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *block = json_array_get(members, i);
+    json_foreach_item(block, members) {
         const char *uri = redfish_id(block);
         if (redfish_block_state(block, system) == BLOCK_ATTACHED &&
             !redfish_read_block(block, json_object_get(cache, uri), NULL, NULL, &device))

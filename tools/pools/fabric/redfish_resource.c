@@ -66,10 +66,10 @@ bool redfish_has_link(const json_t *links, const char *uri)
 
 void redfish_add_links(json_t *links, const json_t *more)
 {
-    for (size_t i = 0; i < json_array_size(more); i++) {
-        const char *uri = redfish_id(json_array_get(more, i));
+    json_foreach_item(item, more) {
+        const char *uri = redfish_id(item);
         if (*uri && json_array_size(links) < FABRIC_BLOCKS_MAX && !redfish_has_link(links, uri))
-            json_array_append(links, json_array_get(more, i));
+            json_array_append(links, item);
     }
 }
 

@@ -100,8 +100,7 @@ static int add_members(struct redfish_session *s, const char *uri, const json_t 
         return err_set(e, ERR_PROTOCOL, "%s%s: the collection has no Members", s->origin, uri);
     if (json_array_size(members) + json_array_size(listed) > MEMBERS_MAX)
         return err_set(e, ERR_PROTOCOL, "%s%s has over %d members", s->origin, uri, MEMBERS_MAX);
-    for (size_t i = 0; i < json_array_size(listed); i++) {
-        json_t *member = json_array_get(listed, i);
+    json_foreach_item(member, listed) {
         int rc = 0;
         if (json_object_get(member, "Id")) /* expanded */
             json_incref(member);

@@ -68,8 +68,8 @@ static json_t *describe_ignored(const struct pool *p)
 {
     json_t *all = json_array();
     for (size_t rack = 0; rack < p->table.racks; rack++)
-        for (size_t i = 0; i < json_array_size(p->racks[rack].ignored); i++) {
-            json_t *entry = json_copy(json_array_get(p->racks[rack].ignored, i));
+        json_foreach_item(item, p->racks[rack].ignored) {
+            json_t *entry = json_copy(item);
             json_object_set_new(entry, "rack", json_integer((json_int_t)rack + 1));
             json_array_append_new(all, entry);
         }

@@ -312,8 +312,8 @@ void repeat_prepare_kernel(struct repeat *r, json_t *env)
         json_sprintf("%s%s%s", r->library, others ? ":" : "", others ? others : ""));
     json_object_set_new(env, "REITOS_REPEAT_LAUNCHER", json_string(r->launcher));
     json_object_set_new(r->job, "restarts", json_integer(r->kernels++));
-    for (size_t i = 0; i < json_array_size(r->cells); i++)
-        mark_reused(json_array_get(r->cells, i), 0);
+    json_foreach_item(cell, r->cells)
+        mark_reused(cell, 0);
     r->reused = 0;
     r->restart = 0;
 }

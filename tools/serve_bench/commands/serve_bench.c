@@ -168,8 +168,8 @@ static int measure_and_report(const struct cli *c, struct session *s, struct err
     int rc = s->options.sticky ? connect_to_contexts(s, e) : connect_to_servers(s, e);
     if (rc < 0 || (folder && (rc = fs_mkdirs(folder, 0777, e)) < 0))
         return rc;
-    for (size_t i = 0; i < json_array_size(s->notes); i++) /* before minutes are spent */
-        fprintf(stderr, "Note: %s.\n", json_string_value(json_array_get(s->notes, i)));
+    json_foreach_item(note, s->notes) /* before minutes are spent */
+        fprintf(stderr, "Note: %s.\n", json_string_value(note));
     b->execute = execute_schedule;
     b->progress = print_progress;
     b->arg = s;

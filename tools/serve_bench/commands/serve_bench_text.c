@@ -101,8 +101,8 @@ static void print_peaks(json_t *report)
     autobuf struct buf notes = BUF_INIT(BUF_DEFAULT_MAX);
     json_t *peaks = json_object_get(report, "peaks");
     int mixes = 0;
-    for (size_t i = 0; i < json_array_size(peaks); i++) {
-        json_t *peak = json_array_get(peaks, i), *models = json_object_get(peak, "models");
+    json_foreach_item(peak, peaks) {
+        json_t *models = json_object_get(peak, "models");
         bool shared = json_object_size(models) > 1;
         autofree char *mix = shared ? xasprintf("mix %d", ++mixes) : xstrdup("alone");
         add_peak_rows(rows, token_rows, peak, mix);
@@ -112,8 +112,8 @@ static void print_peaks(json_t *report)
                     json_get_str(peak, "device", ""), json_get_str(peak, "note", ""));
     }
     const json_t *general = json_object_get(report, "notes");
-    for (size_t i = 0; i < json_array_size(general); i++)
-        buf_add(&notes, "Note: %s.\n", json_string_value(json_array_get(general, i)));
+    json_foreach_item(entry, general)
+        buf_add(&notes, "Note: %s.\n", json_string_value(entry));
     cli_format_rows(&table, rows, columns, COUNTOF(columns));
     add_token_table(&table, token_rows, get_number(report, "percentile"));
     printf("%s%s%s", buf_str(&table), notes.len ? "\n" : "", buf_str(&notes));
@@ -137,8 +137,8 @@ static void print_placement(json_t *report)
     }
     print_placement_total("\nCheapest placement", placement);
     json_t *servers = json_object_get(placement, "servers");
-    for (size_t i = 0; i < json_array_size(servers); i++) {
-        json_t *server = json_array_get(servers, i), *rate;
+    json_foreach_item(server, servers) {
+        json_t *rate;
         json_t *rates = json_object_get(server, "rates");
         const char *name, *separator = ", each up to";
         printf("  %lld x %s", (long long)json_get_int(server, "count", 0),

@@ -162,8 +162,8 @@ int kserve_synthesize_body(const json_t *metadata, unsigned batch, bool binary, 
 static bool has_integer_shape(const json_t *input)
 {
     const json_t *shape = json_object_get(input, "shape");
-    for (size_t i = 0; i < json_array_size(shape); i++)
-        if (!json_is_integer(json_array_get(shape, i)))
+    json_foreach_item(item, shape)
+        if (!json_is_integer(item))
             return false;
     return json_is_array(shape);
 }

@@ -148,8 +148,8 @@ static bool read_object(struct openai_response *r, struct slice text)
         r->reasoning_tokens =
             read_count(json_object_get(usage, "completion_tokens_details"), "reasoning_tokens");
     }
-    for (size_t i = 0; i < json_array_size(choices); i++)
-        has_text |= read_choice(r, json_array_get(choices, i));
+    json_foreach_item(choice, choices)
+        has_text |= read_choice(r, choice);
     return has_text;
 }
 

@@ -66,8 +66,8 @@ static bool should_send_binary(const struct preparation *p)
     if (fetch_json(p->options, server_url, &server, &e) < 0)
         return false; /* gateways often route only the model's paths, and JSON always works */
     const json_t *extensions = json_object_get(server, "extensions");
-    for (size_t i = 0; i < json_array_size(extensions); i++) {
-        const char *name = json_string_value(json_array_get(extensions, i));
+    json_foreach_item(extension, extensions) {
+        const char *name = json_string_value(extension);
         if (name && !strcmp(name, "binary_tensor_data"))
             return true;
     }

@@ -129,10 +129,10 @@ static void print_table(const struct cli *c, const json_t *table)
         columns[i] =
             (struct cli_column){title, title, (int64_t)i >= json_get_int(table, "names", 1)};
     }
-    for (size_t line = 0; line < json_array_size(lines); line++) {
+    json_foreach_item(item, lines) {
         json_t *row = json_object();
         for (size_t i = 0; i < count; i++)
-            json_object_set(row, columns[i].key, json_array_get(json_array_get(lines, line), i));
+            json_object_set(row, columns[i].key, json_array_get(item, i));
         json_array_append_new(rows, row);
     }
     cli_print_rows(c, rows, columns, count);
@@ -147,8 +147,8 @@ static void print_text(const struct cli *c, const json_t *report)
     }
     print_table(c, json_object_get(report, "table"));
     putchar('\n');
-    for (size_t i = 0; i < json_array_size(notes); i++)
-        puts(json_string_value(json_array_get(notes, i)));
+    json_foreach_item(note, notes)
+        puts(json_string_value(note));
 }
 
 /* What the caller has left; NULL if no scheduler is running. */

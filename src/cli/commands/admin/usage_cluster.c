@@ -55,8 +55,8 @@ static void add_node(struct merge *m, const json_t *node)
     if (is_new)
         m->source->unreadable += (uint64_t)json_get_int(index, "unreadable", 0);
     const json_t *days = json_object_get(index, "days");
-    for (size_t i = 0; i < json_array_size(days); i++) {
-        const char *day = json_string_value(json_array_get(days, i));
+    json_foreach_item(item, days) {
+        const char *day = json_string_value(item);
         if (day && sys_time_parse(day) >= 0)
             json_object_setn_new(m->months, day, strlen("2026-01"), json_true());
     }
@@ -153,8 +153,8 @@ int usage_source_open(const struct cli *c, const struct usage_query *q, struct u
         return 0;
     }
     struct merge m = {c, q, ret, json_object(), json_object(), json_object()};
-    for (size_t i = 0; i < json_array_size(nodes); i++)
-        add_node(&m, json_array_get(nodes, i));
+    json_foreach_item(node, nodes)
+        add_node(&m, node);
     int rc = create_folder(ret, e);
     for (void *it = json_object_iter(m.months); it && rc == 0;
          it = json_object_iter_next(m.months, it))

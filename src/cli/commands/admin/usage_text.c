@@ -139,8 +139,8 @@ json_t *usage_table(const json_t *report, const char *by)
     for (size_t i = 0; i < COUNTOF(columns); i++)
         if (is_shown(&columns[i], total))
             json_array_append_new(titles, json_string(columns[i].title));
-    for (size_t i = 0; i < json_array_size(rows); i++)
-        json_array_append_new(lines, format_row(json_array_get(rows, i), by, total));
+    json_foreach_item(row, rows)
+        json_array_append_new(lines, format_row(row, by, total));
     if (json_array_size(rows) > 1)
         json_array_append_new(lines, format_row(total, by, total));
     return json_pack("{s:o,s:I,s:o}", "columns", titles, "names", names, "rows", lines);

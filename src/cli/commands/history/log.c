@@ -40,9 +40,8 @@ static int find_kernel(const char *data, const char *prefix, char **ret, struct 
     autofree char *found = NULL;
     int many = 0;
     json_array_append_new(runtimes, json_string(data));
-    for (size_t i = 0; i < json_array_size(runtimes); i++) {
-        autofree char *dir =
-            xasprintf("%s/kernels", json_string_value(json_array_get(runtimes, i)));
+    json_foreach_item(runtime, runtimes) {
+        autofree char *dir = xasprintf("%s/kernels", json_string_value(runtime));
         DIR *d = opendir(dir);
         for (struct dirent *x = d ? readdir(d) : NULL; x; x = readdir(d)) {
             if (x->d_name[0] == '.' || strncmp(x->d_name, prefix, strlen(prefix)) != 0)

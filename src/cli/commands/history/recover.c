@@ -47,8 +47,8 @@ static void warn_of_missing_versions(const json_t *answer)
     const json_t *versions = json_object_get(answer, "versions");
     long long damaged = json_get_int(answer, "damaged", 0);
     bool has_gap = false;
-    for (size_t i = 0; i < json_array_size(versions); i++)
-        has_gap |= json_get_bool(json_array_get(versions, i), "gap", 0);
+    json_foreach_item(version, versions)
+        has_gap |= json_get_bool(version, "gap", 0);
     if (has_gap)
         fputs("Some versions were pruned or erased, so cells may be missing or outdated.\n",
               stderr);

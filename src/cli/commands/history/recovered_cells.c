@@ -109,8 +109,8 @@ json_t *recovered_cells_build(const json_t *versions)
 {
     autojson json_t *by_execution = json_object(), *by_id = json_object(), *by_code = json_object();
     struct recovery r = {json_array(), by_execution, by_id, by_code};
-    for (size_t i = 0; i < json_array_size(versions); i++)
-        add_version(&r, json_array_get(versions, i));
+    json_foreach_item(version, versions)
+        add_version(&r, version);
     add_missing_ids(&r);
     return r.cells;
 }

@@ -123,8 +123,8 @@ static int check_index(const struct target *t, struct store *s, struct verify *v
     const char *path = records_path(t->url);
     autojson json_t *faults = survey_index(&t->records), *versions = NULL;
     struct err why = {0};
-    for (size_t i = 0; i < json_array_size(faults); i++)
-        add_fault(v, "", json_string_value(json_array_get(faults, i)));
+    json_foreach_item(fault, faults)
+        add_fault(v, "", json_string_value(fault));
     if (!t->records.damage.code && pairing_inspect(path, s, &t->identity, &t->records, &why) < 0)
         add_fault(v, "", why.msg);
     if (mirror_is_unreachable(s)) {
@@ -132,8 +132,7 @@ static int check_index(const struct target *t, struct store *s, struct verify *v
         return 0;
     }
     int rc = survey_versions(s, t->records.texts, !path, &versions, e);
-    for (size_t i = 0; i < json_array_size(versions); i++) {
-        const json_t *row = json_array_get(versions, i);
+    json_foreach_item(row, versions) {
         autofree char *what =
             xasprintf("version %lld of %s is incomplete",
                       (long long)json_get_int(row, "version", 0), notebook_of(row));
@@ -223,8 +222,8 @@ static void print_lost(const json_t *versions)
     autojson json_t *counts = json_object();
     const char *notebook;
     json_t *count;
-    for (size_t i = 0; i < json_array_size(versions); i++) {
-        notebook = notebook_of(json_array_get(versions, i));
+    json_foreach_item(version, versions) {
+        notebook = notebook_of(version);
         json_object_set_new(counts, notebook, json_integer(json_get_int(counts, notebook, 0) + 1));
     }
     json_object_foreach(counts, notebook, count)
@@ -245,8 +244,8 @@ static void print_report(const json_t *report)
                packs == 1 ? "" : "s");
     if (index)
         printf("Rebuilt the index. Tags cannot be rebuilt, so add those that are missing again.\n");
-    for (size_t i = 0; i < json_array_size(recovered); i++)
-        print_recovered(json_array_get(recovered, i));
+    json_foreach_item(item, recovered)
+        print_recovered(item);
     print_lost(json_object_get(report, "lost"));
     if (kept)
         printf("What was replaced is in %s.\n", kept);

@@ -103,8 +103,8 @@ void store_histories_print(const struct cli *c, const json_t *histories)
     if (!json_array_size(histories))
         return;
     autojson json_t *rows = json_array();
-    for (size_t i = 0; i < json_array_size(histories); i++)
-        json_array_append_new(rows, table_row(json_array_get(histories, i)));
+    json_foreach_item(history, histories)
+        json_array_append_new(rows, table_row(history));
     printf("\n");
     cli_print_rows(c, rows, columns, COUNTOF(columns));
 }

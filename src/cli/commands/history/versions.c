@@ -261,8 +261,8 @@ static int ask_data_folder(const struct cli *c, const char *of, json_t *question
 static bool lists_damage(const json_t *answer)
 {
     const json_t *versions = json_object_get(answer, "versions");
-    for (size_t i = 0; i < json_array_size(versions); i++)
-        if (json_object_get(json_array_get(versions, i), "damaged"))
+    json_foreach_item(version, versions)
+        if (json_object_get(version, "damaged"))
             return true;
     return false;
 }

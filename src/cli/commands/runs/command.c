@@ -17,8 +17,8 @@ static int read_list(const struct cli *c, json_t **ret, struct err *e)
 static bool has_damage(const json_t *list)
 {
     const json_t *rows = json_object_get(list, "runs");
-    for (size_t i = 0; i < json_array_size(rows); i++)
-        if (json_get_bool(json_array_get(rows, i), "damaged", 0))
+    json_foreach_item(row, rows)
+        if (json_get_bool(row, "damaged", 0))
             return true;
     return false;
 }

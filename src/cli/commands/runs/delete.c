@@ -109,8 +109,8 @@ static void report(const struct cli *c, const json_t *row, const json_t *answer)
         runs_print_line(stdout, MSG_RUNS_DELETED_SAVEPOINTS_TEXT, name, savepoints,
                         (long long)json_get_int(answer, "kept_versions", 0),
                         json_get_str(row, "id", ""));
-    for (size_t i = 0; i < json_array_size(files); i++)
-        runs_print_line(stdout, "Removed %s", json_string_value(json_array_get(files, i)));
+    json_foreach_item(file, files)
+        runs_print_line(stdout, "Removed %s", json_string_value(file));
     if (*c->conf.mirror)
         runs_print_line(stdout, MSG_RUNS_DELETED_IN_MIRROR_TEXT, c->conf.mirror);
     if (json_is_null(json_object_get(answer, "freed")))

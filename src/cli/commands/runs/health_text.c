@@ -13,15 +13,15 @@ static void print_stacks(const json_t *stall)
 {
     const json_t *stacks = json_object_get(stall, "stacks");
     int64_t lagging = json_get_int(stall, "lagging", -1);
-    for (size_t i = 0; i < json_array_size(stacks); i++) {
-        const json_t *lines = json_object_get(json_array_get(stacks, i), "lines");
-        long long rank = json_get_int(json_array_get(stacks, i), "rank", 0);
+    json_foreach_item(stack, stacks) {
+        const json_t *lines = json_object_get(stack, "lines");
+        long long rank = json_get_int(stack, "rank", 0);
         if (json_array_size(stacks) > 1)
             runs_print_line(stdout, "  Rank %lld%s:", rank, rank == lagging ? " (lags)" : "");
         if (!json_array_size(lines))
             runs_print_line(stdout, "    " MSG_RUNS_NO_STACK_TEXT);
-        for (size_t k = 0; k < json_array_size(lines); k++)
-            runs_print_line(stdout, "    %s", json_string_value(json_array_get(lines, k)));
+        json_foreach_item(line, lines)
+            runs_print_line(stdout, "    %s", json_string_value(line));
     }
 }
 

@@ -94,9 +94,9 @@ static json_t *select_rows(const json_t *rows, bool (*fits)(const json_t *, cons
                            const struct query *q)
 {
     json_t *selected = json_array();
-    for (size_t i = 0; i < json_array_size(rows); i++)
-        if (fits(json_array_get(rows, i), q))
-            json_array_append(selected, json_array_get(rows, i));
+    json_foreach_item(row, rows)
+        if (fits(row, q))
+            json_array_append(selected, row);
     return selected;
 }
 

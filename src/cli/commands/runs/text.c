@@ -146,8 +146,7 @@ static json_t *format_savepoint(const json_t *savepoint, int64_t current)
 
 static void shorten(json_t *rows, const char *field, size_t width)
 {
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        json_t *row = json_array_get(rows, i);
+    json_foreach_item(row, rows) {
         autofree char *text = terminal_text_fit(json_get_str(row, field, ""), width);
         json_object_set_new(row, field, json_string(text));
     }
@@ -184,8 +183,8 @@ static void print_table(json_t *rows, const struct cli_column *columns, size_t c
     shorten(rows, "last_line", limit - (is_beside ? used : INDENT));
     char *rest = text.data;
     printf("%s%s\n", strsep(&rest, "\n"), is_beside ? "  LAST LINE" : "");
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        const char *last_line = json_get_str(json_array_get(rows, i), "last_line", "");
+    json_foreach_item(row, rows) {
+        const char *last_line = json_get_str(row, "last_line", "");
         fputs(strsep(&rest, "\n"), stdout);
         if (is_beside)
             printf("  %s", *last_line ? last_line : "-");
@@ -205,8 +204,8 @@ static void print_runs(const json_t *runs, bool has_mirror)
         {"gpus", "GPUS", 1},       {"size", "SIZE", 1}};
     autojson json_t *rows = json_array();
     bool has_continued = false;
-    for (size_t i = 0; i < json_array_size(runs); i++) {
-        json_t *row = format_run(json_array_get(runs, i));
+    json_foreach_item(run, runs) {
+        json_t *row = format_run(run);
         has_continued |= json_is_string(json_object_get(row, "continued"));
         json_array_append_new(rows, row);
     }
@@ -259,11 +258,11 @@ void runs_print_list(const json_t *list)
 {
     const json_t *runs = json_object_get(list, "runs");
     print_runs(runs, json_is_object(json_object_get(list, "mirror")));
-    for (size_t i = 0; i < json_array_size(runs); i++) {
-        print_fork(json_array_get(runs, i));
-        print_unsaved_cells(json_array_get(runs, i));
-        print_difference(json_array_get(runs, i));
-        runs_print_health(json_array_get(runs, i));
+    json_foreach_item(run, runs) {
+        print_fork(run);
+        print_unsaved_cells(run);
+        print_difference(run);
+        runs_print_health(run);
     }
 }
 
@@ -322,7 +321,7 @@ void runs_print_details(const json_t *run)
     }
     autojson json_t *rows = json_array();
     int64_t current = json_get_bool(run, "unfinished", 0) ? json_get_int(run, "version", 0) : 0;
-    for (size_t i = 0; i < json_array_size(savepoints); i++)
-        json_array_append_new(rows, format_savepoint(json_array_get(savepoints, i), current));
+    json_foreach_item(savepoint, savepoints)
+        json_array_append_new(rows, format_savepoint(savepoint, current));
     print_table(rows, columns, COUNTOF(columns));
 }

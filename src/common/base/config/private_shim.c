@@ -41,8 +41,8 @@ static bool has_exited(const char *runtime)
 bool private_shim_has_kernel(const char *data, const char *id)
 {
     autojson json_t *paths = private_shim_list(data);
-    for (size_t i = 0; i < json_array_size(paths); i++) {
-        const char *runtime = json_string_value(json_array_get(paths, i));
+    json_foreach_item(path, paths) {
+        const char *runtime = json_string_value(path);
         autofree char *folder = xasprintf("%s/kernels/%s", runtime, id);
         if (access(folder, F_OK) == 0)
             return !has_exited(runtime);

@@ -33,6 +33,12 @@ const char *json_get_str(const json_t *o, const char *key, const char *def);
 int64_t json_get_int(const json_t *o, const char *key, int64_t def);
 int json_get_bool(const json_t *o, const char *key, int def);
 
+/* Declares `json_t *item`, borrowed, and points it at each element of `array` in turn. Anything
+ * but an array has no elements. The outer loop runs once: it only declares the index. */
+#define json_foreach_item(item, array)                                           \
+    for (size_t item##_index = 0, item##_once = 1; item##_once; item##_once = 0) \
+        for (json_t * item; (item = json_array_get(array, item##_index)); item##_index++)
+
 static inline void autojson_fn(json_t **v)
 {
     json_decref(*v);

@@ -60,7 +60,7 @@ json_t *merge_add_ids(json_t *nb, struct track *const *tracks, size_t n)
 
 void merge_remove_ids(json_t *changed)
 {
-    for (size_t i = 0; i < json_array_size(changed); i++)
-        json_object_del(json_array_get(changed, i), "id");
+    json_foreach_item(item, changed)
+        json_object_del(item, "id");
     json_decref(changed);
 }
