@@ -17,7 +17,7 @@
 
 struct buffers {
     struct buffer *list;
-    size_t n, cap;
+    size_t n;
     size_t *buckets; /* by key: position + 1 of the first entry; NULL before the first is added */
     struct pages *pages; /* NULL: none is watched */
     struct pinned_probe pinned;
@@ -318,10 +318,7 @@ static struct buffer *add(struct buffers *t, const void *key, const char *p, siz
     for (size_t i = t->n; p && len >= STATE_BUFFER_MIN && i-- > 0;)
         if (!t->list[i].digests && p < t->list[i].p + t->list[i].len && t->list[i].p < p + len)
             drop(t, i);
-    if (t->n == t->cap) {
-        t->cap = 2 * t->cap + 16;
-        t->list = xrealloc(t->list, t->cap * sizeof *t->list);
-    }
+    ARRAY_RESERVE(t->list, t->n);
     struct buffer *b = &t->list[t->n++];
     size_t pieces = (len + STATE_PIECE - 1) / STATE_PIECE;
     *b = (struct buffer){.p = p, .len = len, .pieces = pieces, .changed = xmalloc(pieces)};

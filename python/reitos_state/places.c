@@ -50,10 +50,7 @@ struct place *places_find(struct places *t, const char *p, size_t len)
 
 struct place *places_add(struct places *t, const char *p, size_t len, PyObject *array)
 {
-    if (t->n == t->cap) {
-        t->cap = 2 * t->cap + 16;
-        t->list = xrealloc(t->list, t->cap * sizeof *t->list);
-    }
+    ARRAY_RESERVE(t->list, t->n);
     struct place *r = t->n % BLOCK ? t->list[t->n - 1] + 1 : xmalloc(BLOCK * sizeof *r);
     t->list[t->n++] = r;
     *r = (struct place){.p = p, .len = len, .array = array};

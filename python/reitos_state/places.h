@@ -20,7 +20,7 @@ struct place {
 
 struct places { /* all zero: none */
     struct place **list;
-    size_t n, cap;
+    size_t n;
     struct place *root;
 };
 

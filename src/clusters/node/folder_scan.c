@@ -206,7 +206,6 @@ static int scan_entry(struct scan *s, int dir, const struct folder *before, stru
 /* Takes `fd`. */
 static int list_names(int fd, struct folder *f, struct err *e)
 {
-    size_t cap = 0;
     const struct dirent *d;
     DIR *dir = fdopendir(fd);
     if (!dir) {
@@ -216,9 +215,7 @@ static int list_names(int fd, struct folder *f, struct err *e)
     while ((d = readdir(dir))) {
         if (!strcmp(d->d_name, ".") || !strcmp(d->d_name, ".."))
             continue;
-        if (f->n == cap)
-            f->e = xrealloc(f->e, (cap = 2 * cap + 16) * sizeof *f->e);
-        f->e[f->n++] = (struct folder_entry){.name = xstrdup(d->d_name)};
+        ARRAY_APPEND(f->e, f->n, (struct folder_entry){.name = xstrdup(d->d_name)});
     }
     closedir(dir);
     if (f->n)

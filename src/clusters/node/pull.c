@@ -55,9 +55,7 @@ static void ask(struct pull *p, const struct chunk_id *id)
     idset_at(&p->known, id, &fresh);
     if (!fresh)
         return;
-    if ((p->nwanted & (p->nwanted - 1)) == 0)
-        p->wanted = xrealloc(p->wanted, (p->nwanted ? 2 * p->nwanted : 1) * sizeof *p->wanted);
-    p->wanted[p->nwanted++] = *id;
+    ARRAY_APPEND(p->wanted, p->nwanted, *id);
 }
 
 static void want(struct pull *p, const struct chunk_id *id)
@@ -125,8 +123,7 @@ int pull_give(struct pull *p, const struct chunk_id *id, const struct slice *ref
     const size_t *at = idset_at(&p->known, id, &fresh);
     if (fresh || *at)
         return err_set(e, ERR_PROTOCOL, "chunk %s was not requested", chunk_id_text(id, text));
-    if ((p->ngiven & (p->ngiven - 1)) == 0)
-        p->given = xrealloc(p->given, (p->ngiven ? 2 * p->ngiven : 1) * sizeof *p->given);
+    ARRAY_RESERVE(p->given, p->ngiven);
     struct given *g = &p->given[p->ngiven++];
     *g = (struct given){.id = *id, .nrefs = refs->len / sizeof(struct chunk_id), .len = data->len};
     g->data = xmalloc(data->len + 1);

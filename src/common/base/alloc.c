@@ -32,6 +32,13 @@ void *xrealloc(void *p, size_t n)
     return checked(realloc(p, n ? n : 1), n);
 }
 
+void *xgrow(void *items, size_t count, size_t size)
+{
+    if (count & (count - 1))
+        return items;
+    return xrealloc(items, (count ? 2 * count : 1) * size);
+}
+
 char *xstrdup(const char *s)
 {
     return s ? checked(strdup(s), 1) : NULL;

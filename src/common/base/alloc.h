@@ -18,6 +18,18 @@ char *xstrdup(const char *s); /* NULL gives NULL */
 char *xstrndup(const char *s, size_t n);
 char *xasprintf(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 
+/* A growing array is a pointer, NULL at first, and a count. The capacity doubles whenever the count
+ * reaches a power of two, so it needs no field, but nothing else may allocate the array. The count
+ * may fall. ARRAY_RESERVE() makes items[count] valid; both macros may move the array. */
+void *xgrow(void *items, size_t count, size_t size);
+#define ARRAY_RESERVE(items, count) ((items) = xgrow(items, count, sizeof(__typeof__(*(items)))))
+#define ARRAY_APPEND(items, count, ...) \
+    do {                                \
+        ARRAY_RESERVE(items, count);    \
+        (items)[count] = __VA_ARGS__;   \
+        (count)++;                      \
+    } while (0)
+
 /* For a process that lives long, so that the memory of a peak is not kept for ever. alloc_setup(),
  * called first, has glibc give back the free end of each thread's heap (left to itself it learns to
  * keep up to 64 MiB of each); alloc_trim(), now and then, what is free between blocks, when all

@@ -26,7 +26,7 @@ struct journal {
     int dirfd;
     int fd; /* last segment, -1 before its first record */
     struct piece *pieces;
-    size_t n, cap;
+    size_t n;
     uint64_t total, limit;
     uint64_t head, acked;
     int foldable; /* the last segment holds something that folding may shorten */
@@ -35,9 +35,7 @@ struct journal {
 
 static void add_piece(struct journal *j, uint64_t first, uint64_t bytes)
 {
-    if (j->n == j->cap)
-        j->pieces = xrealloc(j->pieces, (j->cap = j->cap ? 2 * j->cap : 16) * sizeof *j->pieces);
-    j->pieces[j->n++] = (struct piece){first, bytes, spill_is(j->dirfd, first)};
+    ARRAY_APPEND(j->pieces, j->n, (struct piece){first, bytes, spill_is(j->dirfd, first)});
     j->total += bytes;
 }
 

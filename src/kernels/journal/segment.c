@@ -56,15 +56,13 @@ int segment_list(int dirfd, uint64_t **ret, size_t *ret_n, struct err *e)
         return err_errno(e, why, "listing the journal");
     }
     uint64_t *list = NULL;
-    size_t n = 0, cap = 0;
+    size_t n = 0;
     const struct dirent *ent;
     while ((ent = readdir(d))) {
         uint64_t first = parse_name(ent->d_name);
         if (!first)
             continue;
-        if (n == cap)
-            list = xrealloc(list, (cap = cap ? 2 * cap : 16) * sizeof *list);
-        list[n++] = first;
+        ARRAY_APPEND(list, n, first);
     }
     closedir(d);
     if (n)

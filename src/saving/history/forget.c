@@ -92,8 +92,7 @@ static void end(struct forgetting *g)
 
 static void keep(struct forgetting *g, const struct meta_kv *kv)
 {
-    g->records = xrealloc(g->records, (g->nrecords + 1) * sizeof *g->records);
-    g->records[g->nrecords++] = (struct held){xstrdup(kv->key), kv->revision};
+    ARRAY_APPEND(g->records, g->nrecords, (struct held){xstrdup(kv->key), kv->revision});
 }
 
 /* ---- collection ---- */

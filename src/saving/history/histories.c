@@ -223,11 +223,10 @@ static json_t *add_version(struct job *j, const struct meta_kv *kv, const json_t
             json_pack("{s:s,s:n,s:s,s:i,s:b}", "lineage", lineage, "path", "status", "missing",
                       "tags", 0, "in_use", heads_use(j->conf.lineages, lineage));
         json_object_set_new(j->rows, lineage, row);
-        j->list = xrealloc(j->list, (j->count + 1) * sizeof *j->list);
-        j->list[j->count++] = (struct history){.row = row};
+        ARRAY_APPEND(j->list, j->count, (struct history){.row = row});
     }
     struct history *h = &j->list[j->count - 1];
-    h->bodies = xrealloc(h->bodies, (h->count + 1) * sizeof *h->bodies);
+    ARRAY_RESERVE(h->bodies, h->count);
     h->damaged |= chunk_id_parse(json_get_str(value, "chunk", ""), &h->bodies[h->count++]) < 0;
     h->last_us = json_get_int(value, "time", 0);
     return h->row;

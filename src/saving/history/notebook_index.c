@@ -25,8 +25,7 @@ static struct notebook_entry *add_entry(struct notebook_index *x, const char *li
     n->lineage = xstrdup(lineage);
     n->file.path = xstrdup(path);
     n->dirty = true;
-    x->entries = xrealloc(x->entries, (x->count + 1) * sizeof(struct notebook_entry *));
-    x->entries[x->count++] = n;
+    ARRAY_APPEND(x->entries, x->count, n);
     return n;
 }
 

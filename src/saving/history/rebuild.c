@@ -31,7 +31,7 @@ struct rebuild {
     struct store *store;
     json_t *texts;
     struct item *items; /* by lineage, then by time */
-    size_t count, capacity;
+    size_t count;
     json_t *seen;                /* set of the items' chunks and origins */
     char nameless[SYS_UUID_MAX]; /* the lineage of versions without an origin */
     struct closure closure;
@@ -114,11 +114,7 @@ static void add_item(struct rebuild *r, struct item *item)
     json_object_set_new(r->seen, chunk_id_text(&item->v.body, chunk), json_true());
     json_object_set_new(r->seen, key, json_true());
     item->order_us = json_get_int(item->origin, "time", item->v.time_us);
-    if (r->count == r->capacity) {
-        r->capacity = r->capacity ? 2 * r->capacity : 64;
-        r->items = xrealloc(r->items, r->capacity * sizeof *r->items);
-    }
-    r->items[r->count++] = *item;
+    ARRAY_APPEND(r->items, r->count, *item);
 }
 
 static void add_indexed(struct rebuild *r)

@@ -91,7 +91,7 @@ uint32_t catalog_add(struct catalog *c, const struct file *f, struct mpack *cont
 {
     pthread_mutex_lock(&c->lock);
     uint32_t number = ++c->last_number;
-    c->packs = xrealloc(c->packs, (c->n + 1) * sizeof *c->packs);
+    ARRAY_RESERVE(c->packs, c->n);
     struct pack *p = &c->packs[c->n++];
     *p = (struct pack){.info = {.file = *f,
                                 .number = number,

@@ -167,8 +167,7 @@ static struct run_history *find_or_add(struct run_catalog *c, const char *id)
     h = xcalloc(1, sizeof *h);
     h->id = xstrdup(id);
     json_object_set_new(c->positions, id, json_integer((json_int_t)c->count));
-    c->histories = xrealloc(c->histories, (c->count + 1) * sizeof(struct run_history *));
-    c->histories[c->count++] = h;
+    ARRAY_APPEND(c->histories, c->count, h);
     return h;
 }
 
@@ -242,8 +241,7 @@ static void add_version(struct run_catalog *c, const char *rest, const struct me
         return;
     if (version_ref_read(kv, &version, &e) < 0)
         version = (struct version_ref){.number = strtoull(basename(rest), NULL, 10), .lost = true};
-    h->versions = xrealloc(h->versions, (h->version_count + 1) * sizeof version);
-    h->versions[h->version_count++] = version;
+    ARRAY_APPEND(h->versions, h->version_count, version);
     h->versions_digest = 31 * h->versions_digest + kv->revision;
 }
 

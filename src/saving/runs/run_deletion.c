@@ -74,8 +74,8 @@ static int check_allowed(const struct run *run, bool is_forced, struct err *e)
 static void add_change(struct run_deletion *d, const char *key, const char *value,
                        uint64_t revision)
 {
-    d->changes = xrealloc(d->changes, (d->count + 1) * sizeof *d->changes);
-    d->changes[d->count++] = (struct meta_change){key, value, value ? strlen(value) : 0, revision};
+    ARRAY_APPEND(d->changes, d->count,
+                 (struct meta_change){key, value, value ? strlen(value) : 0, revision});
 }
 
 /* Retention prunes the savepoints that are left without a name, and keeps those with a tag. */

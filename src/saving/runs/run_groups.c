@@ -36,8 +36,7 @@ static struct run *add_member(struct grouping *g, struct run *run, struct run_hi
     assert(g->runs);
     if (!run)
         run = &g->runs[g->count++];
-    run->members = xrealloc(run->members, (run->count + 1) * sizeof(struct run_history *));
-    run->members[run->count++] = h;
+    ARRAY_APPEND(run->members, run->count, h);
     run->active_us = MAX(run->active_us, h->state.active_us);
     add_key(g, h->id, run);
     return run;

@@ -74,8 +74,7 @@ static void add_gone(struct state_forget *f, const struct chunk_id *id)
 {
     if (chunk_id_is_none(id))
         return;
-    f->gone = xrealloc(f->gone, (f->ngone + 1) * sizeof *f->gone);
-    f->gone[f->ngone++] = *id;
+    ARRAY_APPEND(f->gone, f->ngone, *id);
 }
 
 static void used_by(struct state_forget *f, const struct tree *t, uint32_t at, json_t **drop)

@@ -31,7 +31,7 @@ struct put {
     struct buf text;
     uint32_t names;
     struct chunk_id *refs;
-    size_t nrefs, refs_cap;
+    size_t nrefs;
     /* those that are stored */
     struct tree_cache stored;
     uint64_t bytes; /* of their texts */
@@ -85,11 +85,7 @@ static void set_number(json_t *o, const char *key, uint64_t v)
 static void set_ref(struct put *p, json_t *o, const struct chunk_id *id)
 {
     set_number(o, "ref", p->nrefs);
-    if (p->nrefs == p->refs_cap) {
-        p->refs_cap = 2 * p->refs_cap + 64;
-        p->refs = xrealloc(p->refs, p->refs_cap * sizeof *p->refs);
-    }
-    p->refs[p->nrefs++] = *id;
+    ARRAY_APPEND(p->refs, p->nrefs, *id);
 }
 
 static void put_inline(json_t *o, const void *bytes, size_t len)

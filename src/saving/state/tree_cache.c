@@ -31,7 +31,7 @@ struct chunk_id tree_cache_key(const struct state_image *img, const uint32_t *se
 
 void tree_cache_add(struct tree_cache *c, struct tree_cached_page page)
 {
-    c->pages = xrealloc(c->pages, (c->count + 1) * sizeof *c->pages);
+    ARRAY_RESERVE(c->pages, c->count);
     page.is_taken = false;
     c->pages[c->count++] = page;
 }

@@ -19,7 +19,7 @@ struct gc {
     uint32_t keep_from; /* what was touched in this generation or later stays */
     size_t unread;      /* chunks of the pack at hand that the disk does not give */
     struct chunk_id *todo;
-    size_t n, cap;
+    size_t n;
 };
 
 static int alive(const struct gc *g, const struct entry *n)
@@ -38,9 +38,7 @@ static bool is_live(void *arg, const struct chunk_id *id)
 
 static void push(struct gc *g, const struct chunk_id *id)
 {
-    if (g->n == g->cap)
-        g->todo = xrealloc(g->todo, (g->cap = g->cap ? 2 * g->cap : 256) * sizeof *g->todo);
-    g->todo[g->n++] = *id;
+    ARRAY_APPEND(g->todo, g->n, *id);
 }
 
 static void mark(struct gc *g, const struct chunk_id *id)
@@ -143,7 +141,7 @@ static int by_offset(const void *a, const void *b)
 
 struct group { /* the chunks of a sealed pack, which can lose some but gains none */
     struct chunk_id *ids;
-    size_t n, cap;
+    size_t n;
 };
 
 static int by_number(const void *a, const void *b)
@@ -165,9 +163,7 @@ static struct group *group_by_pack(struct store *s, const uint32_t *numbers, siz
         if (!number)
             continue;
         struct group *to = &groups[number - numbers];
-        if (to->n == to->cap)
-            to->ids = xrealloc(to->ids, (to->cap = 2 * to->cap + 64) * sizeof *to->ids);
-        to->ids[to->n++] = at->id;
+        ARRAY_APPEND(to->ids, to->n, at->id);
     }
     pthread_mutex_unlock(&s->lock);
     return groups;

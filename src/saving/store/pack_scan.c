@@ -25,7 +25,7 @@ int pack_list(int dirfd, uint32_t **ret, size_t *ret_n, struct err *e)
     if (!d)
         return err_errno(e, errno, "listing packs");
     uint32_t *list = NULL;
-    size_t n = 0, cap = 0;
+    size_t n = 0;
     const struct dirent *ent;
     while ((ent = readdir(d))) {
         char *end, name[PACK_NAME_MAX];
@@ -33,9 +33,7 @@ int pack_list(int dirfd, uint32_t **ret, size_t *ret_n, struct err *e)
         if (number == 0 || number > UINT32_MAX ||
             strcmp(pack_name((uint32_t)number, "pack", name), ent->d_name) != 0)
             continue;
-        if (n == cap)
-            list = xrealloc(list, (cap = cap ? 2 * cap : 16) * sizeof *list);
-        list[n++] = (uint32_t)number;
+        ARRAY_APPEND(list, n, (uint32_t)number);
     }
     closedir(d);
     if (n)

@@ -5,7 +5,7 @@
 struct store_tally {
     struct store *store;
     struct chunk_id *marked; /* by the current root: its work list and its undo log */
-    size_t count, capacity;
+    size_t count;
     struct index remote; /* marked chunks that were not on the local disk */
     uint64_t bytes, max; /* of the current root */
     bool only_remote;
@@ -64,11 +64,7 @@ static void mark_chunks(struct store_tally *t, const struct chunk_id *ids, size_
             t->bytes += entry.stored;
         if (t->max == UINT64_MAX && !(entry.flags & ENTRY_REFS))
             continue; /* nothing to follow or undo */
-        if (t->count == t->capacity) {
-            t->capacity = 2 * t->capacity + 256;
-            t->marked = xrealloc(t->marked, t->capacity * sizeof *t->marked);
-        }
-        t->marked[t->count++] = ids[i];
+        ARRAY_APPEND(t->marked, t->count, ids[i]);
     }
     pthread_mutex_unlock(&t->store->lock);
 }

@@ -33,9 +33,7 @@ void *arena_alloc(struct arena *a, uint64_t count, size_t size)
         fail(a, ERR_MEMORY, "there is not enough memory to read it");
         return NULL;
     }
-    if (!(a->count & (a->count - 1)))
-        a->blocks = xrealloc(a->blocks, (2 * a->count + 1) * sizeof *a->blocks);
-    a->blocks[a->count++] = block;
+    ARRAY_APPEND(a->blocks, a->count, block);
     return block;
 }
 

@@ -63,8 +63,7 @@ static bool precedes(const struct visit *a, const struct visit *b)
 
 static void push_visit(struct search *s, struct visit visit)
 {
-    if (!(s->pending & (s->pending - 1)))
-        s->heap = xrealloc(s->heap, (2 * s->pending + 1) * sizeof *s->heap);
+    ARRAY_RESERVE(s->heap, s->pending);
     size_t i = s->pending++;
     for (; i && precedes(&visit, &s->heap[(i - 1) / 2]); i = (i - 1) / 2)
         s->heap[i] = s->heap[(i - 1) / 2];

@@ -238,8 +238,7 @@ static int compare_end(const void *a, const void *b)
 static void add_port(struct builder *b, enum trace_direction direction, struct graph_port port)
 {
     struct graph_ports *ports = direction == TRACE_SEND ? &b->graph->senders : &b->graph->receivers;
-    if (!(ports->count & (ports->count - 1)))
-        ports->items = xrealloc(ports->items, (2 * ports->count + 1) * sizeof *ports->items);
+    ARRAY_RESERVE(ports->items, ports->count);
     port.transfers = b->graph->storage + b->stored;
     b->stored += port.transfer_count;
     qsort(port.transfers, port.transfer_count, sizeof *port.transfers,

@@ -74,9 +74,7 @@ void host_order_add_stream(struct host_order *order, struct stream_side sent,
         free(link.deliveries);
         return;
     }
-    if (!(order->count & (order->count - 1)))
-        order->links = xrealloc(order->links, (2 * order->count + 1) * sizeof *order->links);
-    order->links[order->count++] = link;
+    ARRAY_APPEND(order->links, order->count, link);
 }
 
 /* Returns when the last bytes that arrived before `time` were sent, or 0. */

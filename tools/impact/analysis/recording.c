@@ -286,7 +286,7 @@ static int load_file(const char *folder, const char *name, struct recordings *al
     int rc = fs_read_path(path, TRACE_FILE_MAX, &bytes, e);
     if (rc < 0)
         return rc;
-    all->items = xrealloc(all->items, (all->count + 1) * sizeof *all->items);
+    ARRAY_RESERVE(all->items, all->count);
     rc = recording_parse(&bytes, &all->items[all->count], e);
     if (rc < 0 && rc != ERR_GONE)
         return err_wrap(e, "%s", path);

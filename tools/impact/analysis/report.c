@@ -298,9 +298,7 @@ struct process_list {
 
 static void add_process(struct process_list *l, const json_t *process)
 {
-    if (!(l->count & (l->count - 1)))
-        l->ids = xrealloc(l->ids, (2 * l->count + 1) * sizeof *l->ids);
-    l->ids[l->count++] = number_of(process, "id");
+    ARRAY_APPEND(l->ids, l->count, number_of(process, "id"));
 }
 
 /* Prints a list such as 1,3-9. */

@@ -107,7 +107,7 @@ static int run_load(void *arg, const struct load *load, struct run_summary *ret,
 static int add_peak(struct bench *b, const struct load *mix, double start_rate, double safe_rate,
                     struct err *e)
 {
-    b->peaks = xrealloc(b->peaks, (b->npeaks + 1) * sizeof *b->peaks);
+    ARRAY_RESERVE(b->peaks, b->npeaks);
     struct peak *peak = &b->peaks[b->npeaks];
     *peak = (struct peak){.mix = *mix};
     const struct peak_search search = {start_rate, b->max_rate, b->precision,

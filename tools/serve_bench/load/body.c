@@ -25,8 +25,7 @@ void body_free(struct body *b)
 
 static void append_field(struct body *b, struct body_field field)
 {
-    b->fields = xrealloc(b->fields, (b->nfields + 1) * sizeof *b->fields);
-    b->fields[b->nfields++] = field;
+    ARRAY_APPEND(b->fields, b->nfields, field);
 }
 
 void body_add_field(struct body *b, size_t offset, uint32_t radix, enum field_format format)
