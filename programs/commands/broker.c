@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/process/service_notify.h"
@@ -78,7 +79,7 @@ static int read_pool_options(const struct cli *c, struct pool_host_conf *conf, s
 {
     int64_t timeout_s = 0, idle_s = 0;
     for (int i = 0; i < c->nvalues && !cli_given(c, "pool"); i++)
-        if (!strncmp(c->values[i].option->name, "pool-", strlen("pool-")))
+        if (text_starts_with(c->values[i].option->name, "pool-"))
             return err_set(e, ERR_INVALID, "--%s needs --pool", c->values[i].option->name);
     if (cli_nth(c, "pool", 1))
         return err_set(e, ERR_INVALID, "give --pool once, with the URLs separated by commas");

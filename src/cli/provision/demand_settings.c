@@ -1,10 +1,10 @@
 #include "cli/provision/demand_settings.h"
 
-#include <string.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "cli/provision/cluster_files.h"
 
@@ -17,7 +17,7 @@ static json_t *job_options(const struct cli *c)
     for (int i = 1; i < c->noperands; i++)
         json_array_append_new(words, json_string(c->operands[i]));
     for (char **entry = environ; *entry; entry++) {
-        if (!strncmp(*entry, "SBATCH_", strlen("SBATCH_")))
+        if (text_starts_with(*entry, "SBATCH_"))
             json_array_append_new(words, json_string(*entry));
     }
     return words;

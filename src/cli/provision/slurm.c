@@ -14,6 +14,7 @@
 #include "base/config/installed.h"
 #include "base/files/fs.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "base/formats/timestamp.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -107,7 +108,7 @@ static int first_option(const struct cli *c)
 bool slurm_has_option(const struct cli *c, const char *prefix)
 {
     for (int i = first_option(c); i < c->noperands; i++)
-        if (!strncmp(c->operands[i], prefix, strlen(prefix)))
+        if (text_starts_with(c->operands[i], prefix))
             return true;
     return false;
 }

@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/err.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/process/stop_cause.h"
 #include "base/sys.h"
@@ -46,7 +47,7 @@ static bool find_launch(const char *run, const char *suffix)
     if (!folder)
         return false;
     for (struct dirent *entry; (entry = readdir(folder));) {
-        if (strncmp(entry->d_name, LAUNCH_PREFIX, strlen(LAUNCH_PREFIX)) != 0)
+        if (!text_starts_with(entry->d_name, LAUNCH_PREFIX))
             continue;
         char *rest;
         long pid = strtol(entry->d_name + strlen(LAUNCH_PREFIX), &rest, 10);

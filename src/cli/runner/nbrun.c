@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/messages.h"
 #include "base/sys.h"
@@ -662,7 +663,7 @@ static void take_result_reply(struct nbrun *r, const json_t *content)
 
 static const char *code_of_released_refusal(const char *text)
 {
-    if (strncmp(text, RELEASED_EDIT_REFUSED, strlen(RELEASED_EDIT_REFUSED)) != 0)
+    if (!text_starts_with(text, RELEASED_EDIT_REFUSED))
         return "";
     const char *ending = text + strlen(text) - strlen(RELEASED_PLACE_GONE);
     return strcmp(ending, RELEASED_PLACE_GONE) == 0 ? MSG_EDIT_RESTARTS_CELL : MSG_EDIT_REFUSED;

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "cli/runner/nbresume.h"
 #include "wire/nb.h"
 
@@ -40,7 +41,7 @@ static bool is_part_of_definition(const char *line, size_t length)
     if (memchr(line, ';', strcspn(line, "#\n")))
         return false;
     for (size_t i = 0; i < COUNTOF(starts); i++)
-        if (!strncmp(line, starts[i], strlen(starts[i])))
+        if (text_starts_with(line, starts[i]))
             return true;
     return false;
 }

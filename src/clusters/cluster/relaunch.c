@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 
 static bool describes_host(const char *name)
@@ -13,7 +14,7 @@ static bool describes_host(const char *name)
         "HOSTNAME",      "XDG_RUNTIME_DIR",      "REITOS_DATA", "REITOS_SCRATCH",
         "REITOS_BROKER", "REITOS_GATE_"};
     for (size_t i = 0; i < COUNTOF(prefixes); i++)
-        if (!strncmp(name, prefixes[i], strlen(prefixes[i])))
+        if (text_starts_with(name, prefixes[i]))
             return true;
     return false;
 }
@@ -51,7 +52,7 @@ static json_t *clients_variables(json_t *env, bool in_pods)
 void relaunch_attach(json_t *request, const char *workers)
 {
     static const char *const kept[] = {"name", "argv", "interrupt", "zygote", "need", "cwd"};
-    bool in_pods = strncmp(workers, "kubernetes", strlen("kubernetes")) == 0;
+    bool in_pods = text_starts_with(workers, "kubernetes");
     json_t *relaunch =
         json_pack("{s:o}", "env", clients_variables(json_object_get(request, "env"), in_pods));
     for (size_t i = 0; i < COUNTOF(kept); i++)

@@ -16,6 +16,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -153,7 +154,7 @@ struct httpc_job *etcd_ask(struct etcd *m, const char *path, json_t *body, int t
 
 static int within(const char *key, const char *other, int prefix)
 {
-    return prefix ? !strncmp(key, other, strlen(other)) : !strcmp(key, other);
+    return prefix ? text_starts_with(key, other) : !strcmp(key, other);
 }
 
 static int changes_any(const struct op *w, const struct op *op)

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
 #include "meta/etcd_own.h"
@@ -111,7 +112,7 @@ static int enable_authentication(struct etcd_admin *a, struct err *e)
 int etcd_admin_open(const char *url, struct etcd_admin **ret, struct err *e)
 {
     static const char scheme[] = "etcd://";
-    if (strncmp(url, scheme, strlen(scheme)) != 0)
+    if (!text_starts_with(url, scheme))
         return err_set(e, ERR_CONFIG, "%s is not an etcd:// URL", url);
     struct etcd_admin *a = xcalloc(1, sizeof *a);
     struct meta *meta = NULL;

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "meta/message.h"
 #include "meta/meta_own.h"
@@ -106,7 +107,7 @@ static void start_read(struct session *s, const struct meta_message *m)
 {
     const char *key = m->records[0].key, *prefix = s->meta->computed.prefix;
     struct call *call = new_call(s, m->id);
-    if (m->op == META_OP_GET && prefix && strncmp(key, prefix, strlen(prefix)) == 0) {
+    if (m->op == META_OP_GET && prefix && text_starts_with(key, prefix)) {
         call->computed_key = xstrdup(key);
         meta_get(s->meta, key, 0, on_computed_read, call);
     } else {

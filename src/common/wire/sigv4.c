@@ -45,7 +45,7 @@ static char *host_header(const char *url)
     const char *host = find_host(url);
     const char *port = strncasecmp(url, "https:", 6) == 0 ? ":443" : ":80";
     size_t len = strcspn(host, "/");
-    if (len > strlen(port) && !strncmp(host + len - strlen(port), port, strlen(port)))
+    if (len > strlen(port) && text_starts_with(host + len - strlen(port), port))
         len -= strlen(port);
     return xasprintf("Host: %.*s", (int)len, host);
 }

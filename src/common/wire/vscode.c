@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 
 #define VARIABLE "__vsc_ipynb_file__"
 #define ASSIGNMENT VARIABLE " = \""
@@ -26,7 +27,7 @@ char *vscode_notebook_in_code(const char *code)
     for (const char *end = code; *end; end += strspn(end, "\r\n")) {
         const char *line = end;
         end += strcspn(end, "\r\n");
-        if (strncmp(line, ASSIGNMENT, strlen(ASSIGNMENT)) != 0)
+        if (!text_starts_with(line, ASSIGNMENT))
             continue;
         const char *path = line + strlen(ASSIGNMENT);
         bool is_absolute = *path == '/' || (isalpha((unsigned char)*path) && path[1] == ':');

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "gate/defaults.h"
 #include "gate/visible.h"
@@ -60,7 +61,7 @@ void terminal_gate_leave(void)
 {
     char placeholder[GATE_TEXT_MAX];
     const char *tenant = sys.env(GATE_ENV_TENANT), *visible = sys.env(VISIBLE_ENV);
-    if (!tenant || strncmp(tenant, TENANT_PREFIX, strlen(TENANT_PREFIX)) != 0)
+    if (!tenant || !text_starts_with(tenant, TENANT_PREFIX))
         return;
     if (visible && !strcmp(visible, visible_placeholder(1, placeholder))) /* else the user set it */
         set_or_unset(VISIBLE_ENV, sys.env(SERVER_DEVICES_ENV));

@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/json.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "history/lineage_own.h"
@@ -320,7 +321,7 @@ static void on_lookup(void *arg, int rc, const struct meta_kv *kv, size_t n)
     else if (rc == 0 && n > 1)
         rc = err_set(&e, ERR_INVALID, "%s: more than one %s matches; give more of the id", l->what,
                      *kv->key == 'k' ? "kernel" : "history");
-    bool is_own = rc == 0 && !strncmp(kv->key, "lineage/", strlen("lineage/"));
+    bool is_own = rc == 0 && text_starts_with(kv->key, "lineage/");
     l->cb(l->arg, rc ? &e : NULL,
           is_own ? kv->key + strlen("lineage/") : json_get_str(r.value, "lineage", ""),
           (uint64_t)json_get_int(r.value, "head", 0));

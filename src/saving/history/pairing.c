@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "history/lineage_own.h"
 #include "store/ceiling.h"
@@ -46,7 +47,7 @@ static void read_root(struct facts *f, const char *path, struct store *s, const 
     struct version_ref v;
     if (!strcmp(kv->key, "files"))
         f->names_contents = true;
-    else if (!f->names_contents && !strncmp(kv->key, "version/", strlen("version/")))
+    else if (!f->names_contents && text_starts_with(kv->key, "version/"))
         f->names_contents = !path || remote_of(s) ||
                             (version_ref_read(kv, &v, NULL) == 0 && store_has(s, NULL, &v.body));
 }

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "history/lineage_own.h"
@@ -387,7 +388,7 @@ static void attach_files(struct rebuild *r, const struct family *families, size_
     json_t *value;
     json_object_foreach(r->texts, key, value)
     {
-        if (!strncmp(key, "file/", strlen("file/"))) /* a malformed one is replaced */
+        if (text_starts_with(key, "file/")) /* a malformed one is replaced */
             IGNORE_RESULT(
                 notebook_index_load(&x, key + strlen("file/"), json_string_value(value), NULL));
     }

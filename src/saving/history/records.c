@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "history/lineage_own.h"
 #include "meta/salvage.h"
@@ -55,7 +56,7 @@ static int run(const char *url, const struct meta_change *changes, size_t n, str
 
 const char *records_path(const char *url)
 {
-    return strncmp(url, "sqlite:", strlen("sqlite:")) == 0 ? url + strlen("sqlite:") : NULL;
+    return text_starts_with(url, "sqlite:") ? url + strlen("sqlite:") : NULL;
 }
 
 int records_read(const char *url, struct records *ret, struct err *e)
@@ -88,7 +89,7 @@ json_t *records_parse(const json_t *texts, const char *key)
 
 static bool is_below(const char *key, const char *prefix)
 {
-    return strncmp(key, prefix, strlen(prefix)) == 0;
+    return text_starts_with(key, prefix);
 }
 
 bool records_is_malformed(const json_t *texts, const char *key)

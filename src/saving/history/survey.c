@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "history/lineage_own.h"
 #include "store/closure.h"
 
@@ -10,7 +11,7 @@ char *survey_read_version(const json_t *texts, const char *key, struct version_r
 {
     const json_t *text = json_object_get(texts, key);
     struct meta_kv kv = {key, json_string_value(text), json_string_length(text), 0};
-    if (!kv.value || strncmp(key, "version/", strlen("version/")) != 0)
+    if (!kv.value || !text_starts_with(key, "version/"))
         return NULL;
     const char *id = key + strlen("version/"), *slash = strchr(id, '/');
     return slash && version_ref_read(&kv, ret, NULL) == 0 ? xstrndup(id, (size_t)(slash - id))

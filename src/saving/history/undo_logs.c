@@ -1,10 +1,10 @@
 #include "history/undo_logs.h"
 
 #include <assert.h>
-#include <string.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -94,7 +94,7 @@ static int list_folders(struct sweep *s, const char *data, const json_t *closed,
     if (rc < 0)
         return rc;
     for (const struct dirent *entry; (entry = readdir(dir));) {
-        if (!strncmp(entry->d_name, REMOVED_PREFIX, strlen(REMOVED_PREFIX)))
+        if (text_starts_with(entry->d_name, REMOVED_PREFIX))
             json_array_append_new(s->renamed, json_string(entry->d_name));
         else if (json_object_get(closed, entry->d_name))
             json_array_append_new(s->candidates, json_string(entry->d_name));

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "s3/objects.h"
 
@@ -50,7 +51,7 @@ static enum state parse_state(const char *text, const struct file *f)
         return IS_KEPT;
     if (!strcmp(text, GONE))
         return IS_GONE;
-    bool is_own = f->kind == FILE_TRASH && !strncmp(text, f->name, strlen(f->name));
+    bool is_own = f->kind == FILE_TRASH && text_starts_with(text, f->name);
     return is_own ? OWN_TRASH : OTHER_TRASH;
 }
 

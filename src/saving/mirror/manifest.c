@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/text.h"
 #include "meta/meta.h"
 #include "mirror/folder.h"
 
@@ -56,7 +57,7 @@ int manifest_parse(const char *text, size_t len, json_t **ret, struct err *e)
         return err_set(e, ERR_PARSE, "it has no header");
     size_t header_len = (size_t)(newline + 1 - text);
     autofree char *header = xstrndup(text, header_len);
-    bool has_magic = !strncmp(header, MAGIC, strlen(MAGIC));
+    bool has_magic = text_starts_with(header, MAGIC);
     if (has_magic && strtol(header + strlen(MAGIC), NULL, 10) > MANIFEST_FORMAT)
         return err_set(e, ERR_UNSUPPORTED, "a newer release wrote it; upgrade REITOS");
     format_header(newline + 1, len - header_len, expected);

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "mirror/merge_own.h"
 
 #define NUMBER_MAX 9999999999
@@ -24,19 +25,14 @@ static json_t *records_of(const json_t *manifest)
     return json_object_get(manifest, "records");
 }
 
-static bool has_prefix(const char *key, const char *prefix)
-{
-    return !strncmp(key, prefix, strlen(prefix));
-}
-
 static bool names_versions(const char *key)
 {
-    return has_prefix(key, "kernel/") || has_prefix(key, "lineage/");
+    return text_starts_with(key, "kernel/") || text_starts_with(key, "lineage/");
 }
 
 static bool is_live_kernel(const struct merge *m, const char *key)
 {
-    return has_prefix(key, "kernel/") && json_object_get(m->context->live, key + 7);
+    return text_starts_with(key, "kernel/") && json_object_get(m->context->live, key + 7);
 }
 
 /* Stores `value` as a change of `origin`'s writer or, if that is NULL, of the merge itself. */
@@ -241,7 +237,7 @@ static void take_other(struct merge *m, const char *key, json_t *record)
         versions_map_references(key, value, local_number, m);
     if (value && m->context->is_whole)
         m->fallbacks += versions_fall_back(m->versions, key, value, m->context);
-    if (value && has_prefix(key, "lineage/"))
+    if (value && text_starts_with(key, "lineage/"))
         take_lineage(m, key, value, record);
     else if (value && theirs_wins(m, key, record))
         set_value(m, key, value, record);
@@ -268,7 +264,7 @@ static void take_changes(struct merge *m)
     }
     json_object_foreach(records_of(m->theirs), key, record)
     {
-        if (!has_prefix(key, "version/"))
+        if (!text_starts_with(key, "version/"))
             take_other(m, key, record);
     }
 }
@@ -287,7 +283,7 @@ static void take_deletions(struct merge *m)
     json_object_clear(m->named);
     json_object_foreach(records_of(m->ours), key, record)
     {
-        if (has_prefix(key, "version/") || !was_deleted(m, key, record))
+        if (text_starts_with(key, "version/") || !was_deleted(m, key, record))
             continue;
         if (is_live_kernel(m, key))
             reassert(m, key);
@@ -297,7 +293,7 @@ static void take_deletions(struct merge *m)
     json_object_foreach(m->records, key, record) collect_named(m, key, record);
     json_object_foreach(records_of(m->ours), key, record)
     {
-        if (!has_prefix(key, "version/") || !was_deleted(m, key, record))
+        if (!text_starts_with(key, "version/") || !was_deleted(m, key, record))
             continue;
         if (json_object_get(m->named, key))
             reassert(m, key);

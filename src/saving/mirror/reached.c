@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/config/data_folder.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "mirror/replica.h"
 
 #define LIST_BYTES_MAX ((size_t)64 << 10) /* the oldest locations are cut off */
@@ -55,5 +56,5 @@ bool reached_includes(const char *data, const char *mirror)
 {
     autofree char *list = read_list(data), *line = line_of(mirror);
     autofree char *later_line = xasprintf("\n%s", line);
-    return !strncmp(list, line, strlen(line)) || strstr(list, later_line);
+    return text_starts_with(list, line) || strstr(list, later_line);
 }

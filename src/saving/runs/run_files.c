@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/process/proc.h"
 
 #define RUN_FILE_MAX ((size_t)16 << 20) /* as in python/reitos/script/common/run_file.py */
@@ -100,7 +101,7 @@ static json_t *list_matches(const char *folder, const char *stem, const char *pa
     if (!dir)
         return names;
     for (const struct dirent *entry; (entry = readdir(dir));)
-        if (!strncmp(entry->d_name, stem, strlen(stem)) &&
+        if (text_starts_with(entry->d_name, stem) &&
             !fnmatch(pattern, entry->d_name + strlen(stem), FNM_EXTMATCH))
             json_array_append_new(names, json_string_nocheck(entry->d_name));
     closedir(dir);

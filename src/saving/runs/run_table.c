@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/config/private_shim.h"
+#include "base/formats/text.h"
 #include "base/messages.h"
 #include "base/process/proc.h"
 #include "mirror/mirror.h"
@@ -95,7 +96,7 @@ static json_t *list_queued(const struct run_table *t)
     json_t *rows = json_array();
     json_foreach_item(lease, t->sources.leases) {
         const char *holder = json_get_str(lease, "kernel", "");
-        if (strncmp(holder, LEASE_PREFIX, strlen(LEASE_PREFIX)) != 0 ||
+        if (!text_starts_with(holder, LEASE_PREFIX) ||
             strcmp(json_get_str(lease, "state", ""), "waits") != 0)
             continue;
         char *colon;

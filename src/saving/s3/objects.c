@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "s3/xml.h"
 
 #define PAGES_MAX 10000
@@ -132,7 +133,7 @@ static bool is_range(const struct httpc_response *r, uint64_t offset, size_t len
     }
     uint64_t end = offset + r->body.len;
     autofree char *start = xasprintf("bytes %" PRIu64 "-%" PRIu64 "/", offset, end - 1);
-    if (!range || strncmp(range, start, strlen(start)) != 0 || r->body.len > len)
+    if (!range || !text_starts_with(range, start) || r->body.len > len)
         return false;
     return r->body.len == len || strtoull(range + strlen(start), NULL, 10) == end;
 }

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "http/http_int.h"
 
 #define HOP_BY_HOP "connection,keep-alive,proxy-connection,te,upgrade,"
@@ -13,15 +14,10 @@
 /* A service worker with a wider scope would intercept JupyterLab's requests. */
 #define DROPPED_RESPONSE_FIELDS HOP_BY_HOP "service-worker-allowed"
 
-static int starts_with(const char *text, const char *prefix)
-{
-    return strncmp(text, prefix, strlen(prefix)) == 0;
-}
-
 static int is_login_cookie(const char *cookie)
 {
-    return starts_with(cookie, "username-") || starts_with(cookie, "_xsrf=") ||
-           starts_with(cookie, "jupyterhub-");
+    return text_starts_with(cookie, "username-") || text_starts_with(cookie, "_xsrf=") ||
+           text_starts_with(cookie, "jupyterhub-");
 }
 
 static void add_application_cookies(const char *list, struct buf *out)
@@ -68,10 +64,12 @@ void relay_head_request(const struct relay_request *request, struct buf *out)
 static void add_location(const struct relay_request *request, const char *url, struct buf *out)
 {
     const char *host = http_head_get(request->head, "host", NULL), *path = url;
-    size_t scheme = starts_with(url, "http://") ? 7 : starts_with(url, "https://") ? 8 : 0;
-    if (scheme && host && starts_with(url + scheme, host))
+    size_t scheme = text_starts_with(url, "http://")    ? 7
+                    : text_starts_with(url, "https://") ? 8
+                                                        : 0;
+    if (scheme && host && text_starts_with(url + scheme, host))
         path = url + scheme + strlen(host);
-    if (path[0] != '/' || path[1] == '/' || starts_with(path, request->prefix))
+    if (path[0] != '/' || path[1] == '/' || text_starts_with(path, request->prefix))
         buf_add(out, "location: %s\r\n", url);
     else
         buf_add(out, "location: %s%s\r\n", request->prefix, path);

@@ -4,13 +4,14 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/formats/text.h"
 #include "pools/fabric/table.h"
 
 int fabric_open(const struct fabric_conf *conf, struct fabric **ret, struct err *e)
 {
     const char *authority = strstr(conf->url, "//");
     const char *path = authority ? strchr(authority + 2, '/') : NULL;
-    if (path && !strncmp(path, "/liqid", strlen("/liqid")))
+    if (path && text_starts_with(path, "/liqid"))
         return liqid_open(conf, ret, e);
     if (conf->peer_to_peer)
         return err_set(e, ERR_CONFIG, "--pool-p2p works only with Liqid racks; omit it");

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
 #include "pools/fabric/redfish_resource.h"
@@ -221,11 +222,11 @@ static bool is_loopback(const char *authority)
 static int check_url(const struct fabric_conf *conf, const char *root, struct err *e)
 {
     const char *url = conf->url;
-    bool is_plain = !strncmp(url, "http://", strlen("http://"));
+    bool is_plain = text_starts_with(url, "http://");
     if (strchr(url, '@'))
         return err_set(e, ERR_CONFIG, "a URL must not contain a login; use --pool-credentials");
     const char *authority =
-        is_plain || !strncmp(url, "https://", strlen("https://")) ? strstr(url, "//") + 2 : "";
+        is_plain || text_starts_with(url, "https://") ? strstr(url, "//") + 2 : "";
     size_t length = strspn(authority, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
                                       "0123456789.-_:[]");
     if (!length || strncmp(authority + length, root, strlen(authority + length)) != 0)

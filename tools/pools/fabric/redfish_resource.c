@@ -13,9 +13,9 @@ const char *redfish_local_path(const char *origin, const char *uri)
     const char *authority = strstr(origin, "//");
     if (!uri)
         return NULL;
-    if (!strncmp(uri, origin, strlen(origin)))
+    if (text_starts_with(uri, origin))
         uri += strlen(origin);
-    else if (authority && !strncmp(uri, authority, strlen(authority)))
+    else if (authority && text_starts_with(uri, authority))
         uri += strlen(authority);
     for (const char *c = uri; *c; c++)
         if (*c <= ' ' || *c > '~')

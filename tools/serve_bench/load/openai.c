@@ -178,7 +178,7 @@ void openai_read_events(struct openai_response *r, struct buf *received, int64_t
     static const char *const fields[] = {"data:", "event:", "id:", "retry:", ":"};
     const char *start = buf_str(received), *at = start + strspn(start, "\r\n");
     for (size_t i = 0; i < COUNTOF(fields); i++)
-        r->is_stream |= !strncmp(at, fields[i], strlen(fields[i]));
+        r->is_stream |= text_starts_with(at, fields[i]);
     const char *last = r->is_stream ? memrchr(start, '\n', received->len) : NULL;
     if (!last)
         return;

@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "base/io/outq.h"
 #include "base/list.h"
 #include "sticky/dispatcher/frame.h"
@@ -33,7 +34,7 @@ struct sticky_client {
 
 bool sticky_is_target(const char *text)
 {
-    return !strncmp(text, SCHEME, strlen(SCHEME));
+    return text_starts_with(text, SCHEME);
 }
 
 int sticky_parse_target(const char *text, struct sticky_target *ret, struct err *e)

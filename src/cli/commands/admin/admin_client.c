@@ -62,7 +62,7 @@ int admin_pick(const json_t *workloads, const char *id, const char *user, json_t
     json_array_foreach(workloads, i, row)
     {
         const char *candidate = json_get_str(row, "id", "");
-        if (!*id || strncmp(candidate, id, strlen(id)) != 0 ||
+        if (!*id || !text_starts_with(candidate, id) ||
             (user && strcmp(json_get_str(row, "user", ""), user) != 0))
             continue;
         prefixes++;

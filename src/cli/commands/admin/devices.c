@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "broker/query.h"
 #include "cli/core/ask.h"
@@ -30,7 +31,7 @@ static char *joined(const json_t *list)
 static char *describe_owner(const json_t *kernels, const char *id)
 {
     const json_t *kernel;
-    if (!*id || !strncmp(id, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX)))
+    if (!*id || text_starts_with(id, GATE_JOB_PREFIX))
         return xstrdup(id);
     if (ask_pick(kernels, id, &kernel, NULL) < 0)
         return xasprintf("%.8s (on another server)", id);

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "cli/commands/history/versions.h"
 #include "cli/commands/runs/runs.h"
 #include "cli/core/served.h"
@@ -40,7 +41,7 @@ static bool is_id(const char *name)
 static bool is_accepted(const struct cli *c, const char *name, bool is_exact, const json_t *run)
 {
     if (is_id(name)) /* it names one history, and not any of those that the run has */
-        return !strncmp(json_get_str(run, "lineage", ""), name, strlen(name));
+        return text_starts_with(json_get_str(run, "lineage", ""), name);
     if (is_namesake(name, run))
         return false;
     return !is_exact || is_notebook_at(c, name, run);

@@ -8,6 +8,7 @@
 #include "base/alloc.h"
 #include "base/config/private_shim.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "cli/commands/history/versions.h"
 #include "cli/core/cli.h"
@@ -44,7 +45,7 @@ static int find_kernel(const char *data, const char *prefix, char **ret, struct 
         autofree char *dir = xasprintf("%s/kernels", json_string_value(runtime));
         DIR *d = opendir(dir);
         for (struct dirent *x = d ? readdir(d) : NULL; x; x = readdir(d)) {
-            if (x->d_name[0] == '.' || strncmp(x->d_name, prefix, strlen(prefix)) != 0)
+            if (x->d_name[0] == '.' || !text_starts_with(x->d_name, prefix))
                 continue;
             many += found != NULL;
             free(found);

@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/config/conf.h"
+#include "base/formats/text.h"
 
 #define CELL_ID_MAX 64
 #define CELL_ID_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
@@ -32,7 +33,7 @@ static const char *notebook_cell_id(const json_t *version)
 
 static bool starts_with_return(const char *source)
 {
-    if (strncmp(source, MAGIC, strlen(MAGIC)) != 0)
+    if (!text_starts_with(source, MAGIC))
         return false;
     const char *rest = source + strlen(MAGIC);
     autofree char *verb = xstrndup(rest, strcspn(rest, " \r\n"));

@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/files/disk_reserve.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "cli/commands/history/stored.h"
 #include "history/pairing.h"
@@ -57,7 +58,7 @@ static char *find_index(const char *data, const char *configured)
 {
     autofree char *database = xasprintf("%s/meta.db", data), *peers = xasprintf("%s/nodes", data);
     if (*configured)
-        return strncmp(configured, "node:", strlen("node:")) == 0 ? NULL : xstrdup(configured);
+        return text_starts_with(configured, "node:") ? NULL : xstrdup(configured);
     if (access(database, F_OK) < 0 && access(peers, F_OK) == 0)
         return NULL;
     return xasprintf("sqlite:%s", database);

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "cli/commands/server/exec_shim.h"
 #include "cli/commands/server/job_gate.h"
@@ -18,7 +19,7 @@
 static char *choose_tenant(const char *program)
 {
     const char *tenant = sys.env(GATE_ENV_TENANT);
-    if (!tenant || !*tenant || !strncmp(tenant, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX)))
+    if (!tenant || !*tenant || text_starts_with(tenant, GATE_RUN_PREFIX))
         return job_gate_name(GATE_JOB_PREFIX, program);
     return xstrdup(tenant);
 }

@@ -3,6 +3,7 @@
 #define REITOS_BASE_TEXT_H
 
 #include <stdbool.h>
+#include <string.h>
 
 #include "base/buf.h"
 
@@ -20,6 +21,11 @@ size_t text_space_length(const char *text, size_t len);
 struct slice text_trim(struct slice text);
 /* Returns a trimmed heap copy in which each run of white space is one ASCII space. */
 char *text_normalize_spaces(const char *text, size_t len);
+
+static inline bool text_starts_with(const char *text, const char *prefix)
+{
+    return strncmp(text, prefix, strlen(prefix)) == 0;
+}
 
 /* Whether `word` is one of the alternatives in "a|b|c", in any ASCII letter case. */
 bool text_is_one_of(const char *word, size_t len, const char *alternatives);

@@ -15,6 +15,7 @@
 
 #include "base/alloc.h"
 #include "base/close_fds.h"
+#include "base/formats/text.h"
 #include "base/process/proc.h"
 #include "base/sys.h"
 
@@ -28,7 +29,7 @@ static int is_secret(const char *entry)
     static const char *const names[] = {
         "REITOS_TOKEN=", "REITOS_CARBON_TOKEN=", "JPY_API_TOKEN=", "JUPYTERHUB_API_TOKEN="};
     for (size_t i = 0; i < COUNTOF(names); i++)
-        if (!strncmp(entry, names[i], strlen(names[i])))
+        if (text_starts_with(entry, names[i]))
             return 1;
     return 0;
 }

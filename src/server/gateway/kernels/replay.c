@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "gateway/kernels/cells.h"
 #include "history/stateask.h"
 #include "journal/cellrun.h"
@@ -40,7 +41,7 @@ static int is_running(const struct replay *r)
 
 static void note(struct replay *r, const struct cellrun *run, int went, uint64_t n, uint64_t of)
 {
-    if (!is_running(r) || strncmp(run->msg_id, r->token, strlen(r->token)) != 0)
+    if (!is_running(r) || !text_starts_with(run->msg_id, r->token))
         return;
     if (went) {
         json_object_set_new(r->progress, "done", json_integer((json_int_t)n));

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 
 static json_int_t root_inode(const struct gw *gw)
 {
@@ -38,7 +39,7 @@ void session_root_rebase(const struct gw *gw, json_t *model)
     {
         autofree char *file =
             xasprintf("%s/%s", without_slash(old), json_get_str(session, "path", ""));
-        if (strncmp(file, prefix, strlen(prefix)) != 0)
+        if (!text_starts_with(file, prefix))
             continue;
         json_t *moved = json_copy(session);
         json_object_set_new(moved, "path", json_string(file + strlen(prefix)));
