@@ -134,8 +134,7 @@ static void load_lineage(struct head *h, const char *id)
     char fresh[SYS_UUID_MAX];
     free(h->id);
     h->id = xstrdup(*id ? id : sys_uuid(fresh));
-    autofree char *key = record_key("lineage", h->id);
-    meta_get(h->ls->m, key, 0, on_lineage, h);
+    record_get(h->ls->m, "lineage", h->id, on_lineage, h);
 }
 
 static void on_notebook(void *arg, const struct err *e, const char *lineage, uint64_t at)
@@ -209,8 +208,7 @@ static void on_kernel(void *arg, int rc, const struct meta_kv *kv, size_t n)
 static void load(struct head *h)
 {
     h->loading = 1;
-    autofree char *key = record_key("kernel", h->kernel);
-    meta_get(h->ls->m, key, 0, on_kernel, h);
+    record_get(h->ls->m, "kernel", h->kernel, on_kernel, h);
 }
 
 void lineages_refresh(struct lineages *ls)
@@ -340,8 +338,7 @@ static void on_adopt_notebook(void *arg, const struct err *e, const char *lineag
         return;
     }
     a->id = xstrdup(lineage);
-    autofree char *key = record_key("lineage", a->id);
-    meta_get(a->h->ls->m, key, 0, on_adopt_lineage, a);
+    record_get(a->h->ls->m, "lineage", a->id, on_adopt_lineage, a);
 }
 
 static void adopt(struct head *h)
@@ -643,8 +640,7 @@ static void on_took(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct taking *t = arg;
     if (rc == ERR_CONFLICT && ++t->tries < LINEAGE_TRIES) {
-        autofree char *key = record_key("kernel", t->h->kernel);
-        meta_get(t->h->ls->m, key, 0, on_newer, t);
+        record_get(t->h->ls->m, "kernel", t->h->kernel, on_newer, t);
         return;
     }
     if (rc == 0 && n == 1) {
@@ -661,8 +657,7 @@ static void take_try(struct taking *t)
     t->record = json_deep_copy(h->kernels.value);
     json_object_set_new(t->record, "node", json_string(h->ls->node));
     json_object_del(t->record, "taker");
-    autofree char *key = record_key("kernel", h->kernel), *text = json_text(t->record);
-    meta_put(h->ls->m, key, text, strlen(text), h->kernels.revision, on_took, t);
+    record_put(h->ls->m, "kernel", h->kernel, t->record, h->kernels.revision, on_took, t);
 }
 
 void head_take(struct head *h, void (*done)(void *arg), void *arg)
@@ -742,8 +737,7 @@ void head_give_back(const struct head *h)
         return;
     autojson json_t *record = json_deep_copy(h->kernels.value);
     json_object_del(record, "taker");
-    autofree char *key = record_key("kernel", h->kernel), *text = json_text(record);
-    meta_put(h->ls->m, key, text, strlen(text), h->kernels.revision, on_given_back, NULL);
+    record_put(h->ls->m, "kernel", h->kernel, record, h->kernels.revision, on_given_back, NULL);
 }
 
 void head_checkout(struct head *h, uint64_t version, uint64_t seq, void (*done)(void *arg),

@@ -218,8 +218,7 @@ static void on_read_for_update(void *arg, int rc, const struct meta_kv *kv, size
         return;
     }
     if (r.value && apply_update(u, r.value)) {
-        autofree char *key = record_key("lineage", u->h->id), *text = json_text(r.value);
-        meta_put(u->h->ls->m, key, text, strlen(text), r.revision, on_updated, u);
+        record_put(u->h->ls->m, "lineage", u->h->id, r.value, r.revision, on_updated, u);
     } else {
         finish_update(u, NULL);
     }
@@ -228,8 +227,7 @@ static void on_read_for_update(void *arg, int rc, const struct meta_kv *kv, size
 
 static void read_for_update(struct update *u)
 {
-    autofree char *key = record_key("lineage", u->h->id);
-    meta_get(u->h->ls->m, key, 0, on_read_for_update, u);
+    record_get(u->h->ls->m, "lineage", u->h->id, on_read_for_update, u);
 }
 
 static void on_open_for_update(void *arg, const struct err *e, struct head *h)
@@ -367,14 +365,12 @@ static void on_kernel_read(void *arg, int rc, const struct meta_kv *kv, size_t n
         finish_reading(r, NULL);
         return;
     }
-    autofree char *key = record_key("file", r->h->id);
-    meta_get(r->h->ls->m, key, 0, on_file_read, r);
+    record_get(r->h->ls->m, "file", r->h->id, on_file_read, r);
 }
 
 static void read_kernel(struct reading *r)
 {
-    autofree char *key = record_key("kernel", json_get_str(r->run, "kernel", ""));
-    meta_get(r->h->ls->m, key, 0, on_kernel_read, r);
+    record_get(r->h->ls->m, "kernel", json_get_str(r->run, "kernel", ""), on_kernel_read, r);
 }
 
 static void on_mirror_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -423,8 +419,7 @@ void last_run_read(struct head *h, last_run_cb cb, void *arg)
     struct reading *r = xcalloc(1, sizeof *r);
     *r = (struct reading){.h = h, .cb = cb, .arg = arg};
     h->users++;
-    autofree char *key = record_key("lineage", h->id);
-    meta_get(h->ls->m, key, 0, on_lineage_read, r);
+    record_get(h->ls->m, "lineage", h->id, on_lineage_read, r);
 }
 
 void last_run_adopt(struct head *h, const json_t *run)

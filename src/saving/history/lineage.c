@@ -46,6 +46,31 @@ char *record_key(const char *kind, const char *name)
     return xasprintf("%s/%s", kind, name);
 }
 
+void record_get(struct meta *m, const char *kind, const char *name, meta_cb cb, void *arg)
+{
+    autofree char *key = record_key(kind, name);
+    meta_get(m, key, 0, cb, arg);
+}
+
+void record_put(struct meta *m, const char *kind, const char *name, const json_t *value,
+                uint64_t revision, meta_cb cb, void *arg)
+{
+    autofree char *key = record_key(kind, name), *text = json_text(value);
+    meta_put(m, key, text, strlen(text), revision, cb, arg);
+}
+
+void record_remove_oldest(json_t *names)
+{
+    const char *name, *oldest = NULL;
+    json_t *number;
+    json_object_foreach(names, name, number)
+    {
+        if (!oldest || json_integer_value(number) < json_get_int(names, oldest, 0))
+            oldest = name;
+    }
+    json_object_del(names, oldest);
+}
+
 char *version_key(const char *lineage, uint64_t number)
 {
     return xasprintf("version/%s/%010llu", lineage, (unsigned long long)number);
@@ -256,8 +281,7 @@ static void on_naming_read(void *arg, int rc, const struct meta_kv *kv, size_t n
 
 static void naming_read(struct naming *g)
 {
-    autofree char *key = record_key("lineage", g->lineage);
-    meta_get(g->ls->m, key, 0, on_naming_read, g);
+    record_get(g->ls->m, "lineage", g->lineage, on_naming_read, g);
 }
 
 void lineage_get(struct lineages *ls, const char *lineage, lineage_cb cb, void *arg)

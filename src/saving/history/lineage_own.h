@@ -32,6 +32,12 @@ int record_read(struct record *r, int rc, const struct meta_kv *kv, size_t n,
 int meta_failed(int rc, struct err *e);
 char *record_key(const char *kind, const char *name);    /* heap */
 char *version_key(const char *lineage, uint64_t number); /* heap */
+/* meta_get() and meta_put() of the one record with that record_key(). `value` is borrowed. */
+void record_get(struct meta *m, const char *kind, const char *name, meta_cb cb, void *arg);
+void record_put(struct meta *m, const char *kind, const char *name, const json_t *value,
+                uint64_t revision, meta_cb cb, void *arg);
+/* Removes the member with the lowest number from an object of version numbers. */
+void record_remove_oldest(json_t *names);
 json_t *lineage_record_new(void);
 /* `path` with `from` at its head replaced, NULL when it is not below it. Heap. */
 char *path_moved(const char *path, const char *from, const char *to);

@@ -60,8 +60,7 @@ void paths_assign(struct lineages *ls, const char *kernel, const char *path, lin
 {
     struct assign *a = xcalloc(1, sizeof *a);
     *a = (struct assign){ls, xstrdup(kernel), xstrdup(path), "", cb, arg};
-    autofree char *key = record_key("notebook", path);
-    meta_get(ls->m, key, 0, on_assign, a);
+    record_get(ls->m, "notebook", path, on_assign, a);
 }
 
 struct rename {

@@ -158,8 +158,7 @@ static void on_mark_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
 /* Retention reads the time of deletion from the lineage's record. */
 static void mark_deletion(struct marking *m)
 {
-    autofree char *key = record_key("lineage", m->entry->lineage);
-    meta_get(m->op->ls->m, key, 0, on_mark_read, m);
+    record_get(m->op->ls->m, "lineage", m->entry->lineage, on_mark_read, m);
 }
 
 static void write_entry(struct op *op, const struct notebook_entry *n)

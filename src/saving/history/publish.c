@@ -52,8 +52,7 @@ static void on_revived(void *arg, int rc, const struct meta_kv *kv, size_t n)
 static void revive(const struct head *h)
 {
     autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
-    autofree char *text = json_text(notebook), *key = record_key("notebook", h->path);
-    meta_put(h->ls->m, key, text, strlen(text), 0, on_revived, NULL);
+    record_put(h->ls->m, "notebook", h->path, notebook, 0, on_revived, NULL);
 }
 
 /* Other programs save the notebook without telling us. */
@@ -106,18 +105,6 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
     publish_end(p, NULL);
 }
 
-static void remove_oldest(json_t *autosaves)
-{
-    const char *name, *oldest = NULL;
-    json_t *number;
-    json_object_foreach(autosaves, name, number)
-    {
-        if (!oldest || json_integer_value(number) < json_get_int(autosaves, oldest, 0))
-            oldest = name;
-    }
-    json_object_del(autosaves, oldest);
-}
-
 static void plan_autosave_names(struct publish *p)
 {
     json_t *changes = json_object_get(p->save, "autosaves");
@@ -134,7 +121,7 @@ static void plan_autosave_names(struct publish *p)
             json_object_set_new(names, name, json_integer((json_int_t)p->number));
     }
     while (json_object_size(names) > AUTOSAVES_MAX)
-        remove_oldest(names);
+        record_remove_oldest(names);
 }
 
 static void plan_new_head(struct publish *p)
@@ -299,8 +286,7 @@ static void on_reread(void *arg, int rc, const struct meta_kv *kv, size_t n)
     }
     if (r.revision == p->h->lineages.revision) {
         record_free(&r);
-        autofree char *own = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, own, 0, on_own_record, p);
+        record_get(p->h->ls->m, "kernel", p->h->kernel, on_own_record, p);
         return;
     }
     record_free(&p->h->lineages);
@@ -331,21 +317,18 @@ static void on_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
 static void publish_try(struct publish *p)
 {
     if (head_is_foreign(p->h) && !head_is_reserved(p->h)) {
-        autofree char *key = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, key, 0, on_own_record, p);
+        record_get(p->h->ls->m, "kernel", p->h->kernel, on_own_record, p);
         return;
     }
     if (p->h->doubt) {
-        autofree char *own = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, own, 0, on_record, p);
+        record_get(p->h->ls->m, "kernel", p->h->kernel, on_record, p);
         return;
     }
     if (!p->tries) {
         publish_write(p);
         return;
     }
-    autofree char *key = record_key("lineage", p->h->id);
-    meta_get(p->h->ls->m, key, 0, on_reread, p);
+    record_get(p->h->ls->m, "lineage", p->h->id, on_reread, p);
 }
 
 void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "history/lineage_own.h"
 #include "base/alloc.h"
 
 #define SPACINGS_KEPT 6 /* as in python/reitos/state/common/timeline.py */
@@ -48,18 +49,6 @@ static json_t *ensure_object(json_t *lineage, const char *field)
     return json_object_get(lineage, field);
 }
 
-static void remove_oldest(json_t *names)
-{
-    const char *name, *oldest = NULL;
-    json_t *number;
-    json_object_foreach(names, name, number)
-    {
-        if (!oldest || json_integer_value(number) < json_get_int(names, oldest, 0))
-            oldest = name;
-    }
-    json_object_del(names, oldest);
-}
-
 static void add_point(json_t *lineage, const char *newest, uint64_t number)
 {
     json_t *names = ensure_object(lineage, "timeline"), *value;
@@ -72,7 +61,7 @@ static void add_point(json_t *lineage, const char *newest, uint64_t number)
     }
     json_object_set_new(names, newest, json_integer((json_int_t)number));
     while (json_object_size(names) > TIMELINE_NAMES_MAX)
-        remove_oldest(names);
+        record_remove_oldest(names);
 }
 
 static bool has_execution(json_t *names, const char *key)
