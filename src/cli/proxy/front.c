@@ -177,9 +177,9 @@ static void publish_beside(struct front *f, struct jmsg *output, const char *typ
 /* Batch tools allow no input. A notice in their output would belong to the wrong cell. */
 static bool is_interactive(const struct jmsg *request)
 {
-    autojson json_t *content = NULL;
-    return jmsg_json(request, JPART_CONTENT, &content, NULL) == 0 &&
-           json_get_bool(content, "allow_stdin", 1) && json_get_bool(content, "store_history", 1);
+    autojson json_t *content = jmsg_content(request);
+    return content && json_get_bool(content, "allow_stdin", 1) &&
+           json_get_bool(content, "store_history", 1);
 }
 
 static void deliver_output(struct front *f, struct jmsg *m, const struct jhead *h)

@@ -84,8 +84,8 @@ static void set(struct nbcapture *c, struct output_widget *o, const json_t *stat
 
 static void feed_comm(struct nbcapture *c, struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *id = json_get_str(content, "comm_id", "");
     const json_t *data = json_object_get(content, "data"), *all = nb_widgets_state(c->widgets, id);
@@ -101,8 +101,8 @@ static void feed_comm(struct nbcapture *c, struct jmsg *m)
 /* A display is updated wherever it is shown. */
 static void update_displays(struct nbcapture *c, const struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", "");
     list_foreach_entry(struct output_widget, o, &c->all, link) {

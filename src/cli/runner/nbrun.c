@@ -706,8 +706,8 @@ static void take_reply(struct nbrun *r, const struct jmsg *m)
 /* A display that an earlier cell shows may be updated by a later one. */
 static void update_displays(struct nbrun *r, const struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", NULL);
     for (size_t i = 0; id && i < r->at; i++)
@@ -778,9 +778,8 @@ static void take_iopub(struct nbrun *r, struct jmsg *m)
     if (r->conf.is_dry_run)
         show_plan(m);
     if (jmsg_is(m, "status")) {
-        autojson json_t *content = NULL;
-        if (jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0 &&
-            !strcmp(json_get_str(content, "execution_state", ""), "idle"))
+        autojson json_t *content = jmsg_content(m);
+        if (content && !strcmp(json_get_str(content, "execution_state", ""), "idle"))
             r->idle = 1;
     }
 }

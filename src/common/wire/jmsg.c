@@ -165,6 +165,12 @@ int jmsg_json(const struct jmsg *m, int part, json_t **ret, struct err *e)
     return json_parse(m->parts[part].data, m->parts[part].len, ret, e);
 }
 
+json_t *jmsg_content(const struct jmsg *m)
+{
+    json_t *content;
+    return jmsg_json(m, JPART_CONTENT, &content, NULL) < 0 ? NULL : content;
+}
+
 static const char *const header_keys[] = {"msg_id", "msg_type", "session", "subshell_id"};
 static const char *const parent_keys[] = {"msg_id", "msg_type", "session"};
 #define HEAD_FIELDS (COUNTOF(header_keys) + COUNTOF(parent_keys))

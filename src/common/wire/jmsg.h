@@ -59,6 +59,8 @@ size_t jmsg_bytes(const struct jmsg *m); /* sum of the parts */
 int jmsg_head(struct jmsg *m, const struct jhead **ret, struct err *e) WARN_UNUSED;
 /* One part as a tree; new reference. */
 int jmsg_json(const struct jmsg *m, int part, json_t **ret, struct err *e) WARN_UNUSED;
+/* The content likewise; NULL if it is missing or malformed. */
+json_t *jmsg_content(const struct jmsg *m);
 int jmsg_is(struct jmsg *m, const char *type); /* msg_type equals; 0 when undecodable */
 
 /* WebSocket framings. Encoders append to `out`; *ret_binary tells the frame's opcode. */

@@ -7,8 +7,8 @@
 /* `widgets` maps comm IDs to the requests that they capture. */
 static void on_comm(json_t **widgets, struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const json_t *state = json_object_get(json_object_get(content, "data"), "state");
     const char *id = json_get_str(content, "comm_id", "");

@@ -169,8 +169,8 @@ static int subset(json_t *small, const json_t *large)
 
 static void fold_comm(struct pass *p, size_t i)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(p->records[i].m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(p->records[i].m);
+    if (!content)
         return;
     const char *comm = json_get_str(content, "comm_id", "");
     autojson json_t *keys = updated_keys(content);
@@ -197,8 +197,8 @@ static void fold_comm(struct pass *p, size_t i)
 
 static void fold_display(struct pass *p, size_t i)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(p->records[i].m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(p->records[i].m);
+    if (!content)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", "");
     const json_t *last = json_object_get(p->displays, id);

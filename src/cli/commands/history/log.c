@@ -119,8 +119,8 @@ static char *message_line(const struct view *v, struct jmsg *m, const struct jhe
                           int64_t wall_us)
 {
     char when[SYS_TIME_MAX];
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         content = json_object();
     sys_time_iso(wall_us, when);
     if (v->json) {

@@ -103,8 +103,8 @@ static void on_request(struct track *t, const struct jmsg *m, const struct jhead
 
 static void on_reply(struct track *t, struct exec *x, const struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *status = json_get_str(content, "status", "");
     if (strcmp(status, "aborted") == 0 && !x->started) {
@@ -142,8 +142,8 @@ static void clear_base(struct exec *x, const struct jmsg *m, const char *type)
         }
         return;
     }
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     if (json_get_bool(content, "wait", 0)) {
         x->clear_wait = 1;
@@ -167,8 +167,8 @@ static int is_output(const char *type)
 /* A display may be updated by any cell. */
 static void update_displays(struct track *t, const struct exec *own, const struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *id = json_get_str(json_object_get(content, "transient"), "display_id", "");
     list_foreach_entry(struct exec, x, &t->execs, link) {
@@ -182,8 +182,8 @@ static void update_displays(struct track *t, const struct exec *own, const struc
 /* Unlike the request, execute_input has the source of a continued cell. */
 static void on_input(const struct track *t, struct exec *x, const struct jmsg *m)
 {
-    autojson json_t *content = NULL;
-    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+    autojson json_t *content = jmsg_content(m);
+    if (!content)
         return;
     const char *code = json_get_str(content, "code", "");
     sha256_hex(code, strlen(code), x->source);
