@@ -122,12 +122,7 @@ void daemon_watch_signals(struct daemon *d)
     static const int which[] = {SIGTERM, SIGINT, SIGHUP, SIGUSR1};
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN); /* a file size limit is an error like a full disk */
-    for (size_t i = 0; i < COUNTOF(which); i++) {
-        uv_signal_init(&d->loop, &d->signals[i]);
-        d->signals[i].data = d;
-        uv_signal_start(&d->signals[i], begin_stop, which[i]);
-        uv_unref((uv_handle_t *)&d->signals[i]);
-    }
+    loop_watch_signals(&d->loop, d->signals, which, COUNTOF(which), begin_stop, d);
 }
 
 void daemon_fini(struct daemon *d)

@@ -6,17 +6,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/config/data_folder.h"
 #include "base/files/space.h"
 #include "store/probe.h"
-
-char *data_check_existing_folder(const char *data)
-{
-    autofree char *copy = xstrdup(data);
-    char *folder = copy;
-    while (access(folder, F_OK) < 0 && errno == ENOENT && strcmp(folder, ".") != 0)
-        folder = dirname(folder);
-    return xstrdup(folder);
-}
 
 static int check_store(const struct conf *conf, struct err *e)
 {
@@ -35,7 +27,7 @@ static int check_store(const struct conf *conf, struct err *e)
 int data_check_writable(const struct conf *conf, struct err *e)
 {
     static const char *const parts[] = {"run/", "kernels/", "meta.db", "store/", "store/lock"};
-    autofree char *folder = data_check_existing_folder(conf->data);
+    autofree char *folder = data_folder_existing_ancestor(conf->data);
     autofree char *inside = xasprintf("%s/.", folder);
     if (access(inside, W_OK | X_OK) < 0)
         return err_errno(e, errno, "cannot write to %s", folder);

@@ -4,8 +4,6 @@
 
 #include "base/config/conf.h"
 
-/* `data` if it exists, or else its nearest ancestor that does. Heap. */
-char *data_check_existing_folder(const char *data);
 /* Fails, with the cause, if state could not be saved in conf->data. Creates and changes nothing,
  * and a daemon may be running. */
 int data_check_writable(const struct conf *conf, struct err *e) WARN_UNUSED;

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "base/formats/text.h"
 #include "base/process/stop_cause.h"
 #include "base/sys.h"
@@ -153,7 +154,7 @@ static int by_lineage_and_time(const void *a, const void *b)
 {
     const struct item *x = a, *y = b;
     int order = strcmp(x->lineage, y->lineage);
-    return order ? order : (x->order_us > y->order_us) - (x->order_us < y->order_us);
+    return order ? order : COMPARE(x->order_us, y->order_us);
 }
 
 /* Garbage collection leaves parts of pruned versions. Only at the end of a lineage is an incomplete

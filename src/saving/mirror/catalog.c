@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/number.h"
 #include "store/index.h"
 
 struct pack {
@@ -50,7 +51,7 @@ void catalog_free(struct catalog *c)
 static int by_number(const void *key, const void *member)
 {
     uint32_t a = *(const uint32_t *)key, b = ((const struct pack *)member)->info.number;
-    return (a > b) - (a < b);
+    return COMPARE(a, b);
 }
 
 static struct pack *find_pack(const struct catalog *c, uint32_t number)

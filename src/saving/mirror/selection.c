@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "mirror/merge_own.h"
 
 #define OUTLINE_ROOM_MIN ((uint64_t)256 << 10)
@@ -34,7 +35,7 @@ static int newest_first(const void *a, const void *b)
 static int smallest_first(const void *a, const void *b)
 {
     const struct notebook *x = a, *y = b;
-    return (x->bytes > y->bytes) - (x->bytes < y->bytes);
+    return COMPARE(x->bytes, y->bytes);
 }
 
 static size_t read_roots(const json_t *records, struct root *roots)

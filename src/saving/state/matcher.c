@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/bytes.h"
 #include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "state/reference.h"
 #include "store/attached.h"
 
@@ -54,10 +55,10 @@ static int compare_ranges(const void *a, const void *b)
 {
     const struct range *x = a, *y = b;
     if (x->key != y->key)
-        return x->key < y->key ? -1 : 1;
+        return COMPARE(x->key, y->key);
     if (x->file != y->file)
-        return x->file < y->file ? -1 : 1;
-    return (x->offset > y->offset) - (x->offset < y->offset);
+        return COMPARE(x->file, y->file);
+    return COMPARE(x->offset, y->offset);
 }
 
 static void add_ranges(struct matcher *m, struct file *file)

@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/number.h"
 #include "base/sys.h"
 #include "store/attached.h"
 #include "store/store_int.h"
@@ -147,7 +148,7 @@ struct group { /* the chunks of a sealed pack, which can lose some but gains non
 static int by_number(const void *a, const void *b)
 {
     uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
-    return (x > y) - (x < y);
+    return COMPARE(x, y);
 }
 
 /* One group for each of these packs, from a single pass over the index; heap. */

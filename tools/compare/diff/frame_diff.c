@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "compare/diff/frame.h"
 #include "compare/diff/walk.h"
 
@@ -135,8 +136,8 @@ static int compare_hashed(const void *left, const void *right)
 {
     const struct hashed_row *a = left, *b = right;
     if (a->hash != b->hash)
-        return a->hash < b->hash ? -1 : 1;
-    return (a->row > b->row) - (a->row < b->row);
+        return COMPARE(a->hash, b->hash);
+    return COMPARE(a->row, b->row);
 }
 
 static struct hashed_row *sort_labels(struct arena *a, struct column *labels)

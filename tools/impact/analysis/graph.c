@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 
 /* A channel record with the transfers that use it. */
 struct end {
@@ -32,7 +33,6 @@ struct builder {
 };
 
 #define ALL_HOSTS SIZE_MAX
-#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
 
 /* ---- Ends ---- */
 

@@ -7,8 +7,7 @@
 #include <stdbool.h>
 
 #include "base/alloc.h"
-
-#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
+#include "base/formats/number.h"
 
 struct delivery {
     uint64_t sent, received; /* on the clocks of the two hosts */

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "impact/analysis/call_distance.h"
 #include "impact/analysis/value_flow.h"
 
@@ -21,8 +22,6 @@
 #define NEW_VALUES_STEP 8   /* the function's samples have no changed value, but new ones */
 #define OLD_VALUES_STEP 14  /* they have only values from before the change, or none */
 #define FAR (SIZE_MAX / 2)
-
-#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
 
 struct entry {
     struct ranked_function *ranked;

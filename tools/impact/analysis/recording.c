@@ -6,9 +6,8 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "impact/trace/hash.h"
-
-#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
 
 /* Where a function's or sample's record is in the file, and its index in the recording. */
 struct place {

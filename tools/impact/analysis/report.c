@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "base/formats/utf8.h"
 #include "impact/analysis/ranking.h"
 
@@ -364,7 +365,7 @@ static int compare_kinds(const void *left, const void *right)
 {
     long long a = number_of(((const struct kind *)left)->receiver, "rank");
     long long b = number_of(((const struct kind *)right)->receiver, "rank");
-    return (a > b) - (a < b);
+    return COMPARE(a, b);
 }
 
 static void collect_kinds(const json_t *processes, struct table *t)

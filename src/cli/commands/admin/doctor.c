@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/config/data_folder.h"
 #include "base/files/fs.h"
 #include "cli/commands/data_check.h"
 #include "cli/commands/table.h"
@@ -146,7 +147,7 @@ static void check_files(struct doctor *d)
 static void check_data_folder(struct doctor *d)
 {
     const char *data = d->cli->conf.data;
-    autofree char *folder = data_check_existing_folder(data);
+    autofree char *folder = data_folder_existing_ancestor(data);
     struct err e = {0};
     if (data_check_writable(&d->cli->conf, &e) < 0)
         add_result(d, "data", false,

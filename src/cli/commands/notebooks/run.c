@@ -474,12 +474,7 @@ static void on_signal(uv_signal_t *s, int signum)
 static void watch_signals(struct run *r)
 {
     static const int which[] = {SIGINT, SIGTERM};
-    for (size_t i = 0; i < COUNTOF(which); i++) {
-        uv_signal_init(&r->loop, &r->signals[i]);
-        r->signals[i].data = r;
-        uv_signal_start(&r->signals[i], on_signal, which[i]);
-        uv_unref((uv_handle_t *)&r->signals[i]);
-    }
+    loop_watch_signals(&r->loop, r->signals, which, COUNTOF(which), on_signal, r);
 }
 
 const char *run_choose_kernelspec(const struct run *r, const struct cli *c)

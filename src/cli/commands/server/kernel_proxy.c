@@ -300,12 +300,7 @@ static void on_signal(uv_signal_t *s, int signum)
 static void watch_signals(struct proxy *p)
 {
     static const int which[] = {SIGINT, SIGTERM, SIGHUP};
-    for (size_t i = 0; i < COUNTOF(which); i++) {
-        uv_signal_init(&p->loop, &p->signals[i]);
-        p->signals[i].data = p;
-        uv_signal_start(&p->signals[i], on_signal, which[i]);
-        uv_unref((uv_handle_t *)&p->signals[i]);
-    }
+    loop_watch_signals(&p->loop, p->signals, which, COUNTOF(which), on_signal, p);
 }
 
 static int read_connection_file(const char *path, struct connection_file *ret, struct err *e)

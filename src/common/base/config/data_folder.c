@@ -21,8 +21,7 @@
 #define JOBS_MAX 256     /* of one user on one machine */
 #define JOB_ID_MAX 128
 
-/* Heap. */
-static char *existing_ancestor(const char *path)
+char *data_folder_existing_ancestor(const char *path)
 {
     autofree char *copy = xstrdup(path);
     char *folder = copy;
@@ -215,7 +214,7 @@ static int claim_job_folder(const char *first, const char *shared, const char *j
 int data_folder_choose(const char *scratch, const char *usual, bool per_job, char **ret,
                        struct err *e)
 {
-    autofree char *existing = existing_ancestor(usual), *first = NULL;
+    autofree char *existing = data_folder_existing_ancestor(usual), *first = NULL;
     struct err why = {0};
     if (access(existing, F_OK) < 0 || fs_is_local(existing))
         return 0;
@@ -271,7 +270,7 @@ static bool is_bare_mount_point(const char *folder)
 
 int data_folder_check_mounted(const char *mirror, struct err *e)
 {
-    autofree char *existing = existing_ancestor(mirror), *copy = xstrdup(mirror);
+    autofree char *existing = data_folder_existing_ancestor(mirror), *copy = xstrdup(mirror);
     if (!strcmp(existing, mirror) || !fs_is_local(existing))
         return 0;
     if (!strcmp(existing, dirname(copy)) && !is_bare_mount_point(existing))

@@ -10,6 +10,8 @@
 #include "base/err.h"
 
 const char *data_folder_job(void); /* the ID of the batch scheduler's job; NULL outside one */
+/* `path` if it exists, or else its nearest ancestor that does. Heap. */
+char *data_folder_existing_ancestor(const char *path);
 /* Chooses a folder on a file system that is known to be local. `scratch` is the option. *ret is
  * borrowed. */
 int data_folder_local_disk(const char *scratch, bool is_temporary, const char **ret,

@@ -21,4 +21,7 @@ int number_time(const char *text, int64_t *ret) WARN_UNUSED;
  * "8 GiB" all mean "8G". */
 int number_bytes(const char *text, int64_t *ret) WARN_UNUSED;
 
+/* -1, 0 or 1, as qsort() expects, for two numbers or pointers. Evaluates each twice. */
+#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
+
 #endif

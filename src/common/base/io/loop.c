@@ -136,3 +136,14 @@ int loop_fini(uv_loop_t *loop)
     uv_run(loop, UV_RUN_DEFAULT);
     return uv_loop_close(loop) == 0 && forced == 0 ? 0 : -1;
 }
+
+void loop_watch_signals(uv_loop_t *loop, uv_signal_t *handles, const int *numbers, size_t count,
+                        uv_signal_cb cb, void *data)
+{
+    for (size_t i = 0; i < count; i++) {
+        uv_signal_init(loop, &handles[i]);
+        handles[i].data = data;
+        uv_signal_start(&handles[i], cb, numbers[i]);
+        uv_unref((uv_handle_t *)&handles[i]);
+    }
+}
