@@ -3,8 +3,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "history/lineage_own.h"
 #include "base/alloc.h"
+#include "history/lineage_own.h"
 
 #define SPACINGS_KEPT 6 /* as in python/reitos/state/common/timeline.py */
 #define NAME_BYTES_MAX 80
