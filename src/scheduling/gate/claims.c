@@ -1,5 +1,6 @@
 #include "gate/claims.h"
 
+#include <dlfcn.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -30,6 +31,18 @@ static uint64_t find_in_list(const unsigned char *uuid, const char *listed)
         listed += length + (listed[length] == ',');
     }
     return 0;
+}
+
+bool claims_lists_all_gpus(const char *listed)
+{
+    char all[GATE_TEXT_MAX];
+    unsigned count;
+    void *nvml = dlopen("libnvidia-ml.so.1", RTLD_LAZY);
+    int (*init)(void) = nvml ? libc_dlsym()(nvml, "nvmlInit_v2") : NULL;
+    if (!init || init())
+        return false;
+    int (*get_count)(unsigned *) = libc_dlsym()(nvml, "nvmlDeviceGetCount_v2");
+    return get_count && !get_count(&count) && count == visible_map(NULL, listed, all);
 }
 
 unsigned claims_init(const char *listed)

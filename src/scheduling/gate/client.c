@@ -84,7 +84,8 @@ static int init_on_devices(int (*init)(unsigned), unsigned flags, const char *le
 
 static int init_for_claims(int (*init)(unsigned), unsigned flags, const char *listed)
 {
-    int result = init(flags);
+    client_page->is_reordered = client_page->is_reordered && claims_lists_all_gpus(listed);
+    int result = client_page->is_reordered ? init_on_devices(init, flags, listed) : init(flags);
     if (!result) {
         snprintf(home_devices, sizeof home_devices, "%s", listed);
         device_count = claims_init(listed);
@@ -106,10 +107,10 @@ static int register_and_init(int (*init)(unsigned), unsigned flags)
     struct gate_message reply = {0};
     const char *setting = getenv(VISIBLE_ENV);
     struct gate_naming naming = visible_naming(setting);
-    unsigned in_code = naming.count ? 0 : command_line_named_gpus();
-    if (in_code > 1) /* code with cuda:0 has not chosen to see only that */
-        naming.count = (uint8_t)in_code;
     claiming = claims_are_used();
+    unsigned in_code = naming.count ? 0 : command_line_named_gpus(claiming);
+    if (in_code > !claiming) /* with cuda:0, a kernel has not chosen to see only that */
+        naming.count = (uint8_t)in_code;
     struct gate_page *page = connection_open(visible_requested(setting), naming, &reply);
     if (!page) {
         client_report(reply.text);
@@ -332,7 +333,7 @@ bool client_moved_to(char uuid[GATE_UUID_MAX])
 
 bool client_devices(const char **setting, char leased[GATE_TEXT_MAX])
 {
-    if (!device_count || claiming)
+    if (!device_count || (claiming && !client_page->is_reordered))
         return false;
     *setting = had_setting ? initial_setting : NULL;
     if (!client_moved_to(leased))

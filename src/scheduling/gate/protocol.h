@@ -174,6 +174,7 @@ struct gate_page {
     _Atomic uint64_t offload_target; /* set by the shim: what `offloaded` is to reach; 0: all */
 
     _Atomic uint64_t room; /* set by the shim: bytes that memory queries leave for idle contexts */
+    atomic_bool is_reordered; /* set by the shim, before GATE_WELCOME; see claims.h */
 };
 
 /* The size of the page's file, which a shim of the previous release insists on. The later fields

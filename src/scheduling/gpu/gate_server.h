@@ -36,6 +36,7 @@ struct gate_process {
     struct list tenant_link;
     uint64_t devices;   /* the GPUs that it sees, or has claimed; a bit for each */
     uint64_t claimable; /* if it chooses its own GPUs: those that GATE_WELCOME has listed */
+    int rotation;       /* how many of the host's first GPUs are at the end of that list */
     bool is_replaced;   /* it has completed an execve(), which has freed its memory */
     bool has_context, checkpointed;
     uint64_t checkpoint_bytes, restore_bytes; /* on the host; on its first GPU */

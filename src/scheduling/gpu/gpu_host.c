@@ -28,7 +28,7 @@ static unsigned device_load(struct gpu_host *host, uint64_t device)
     list_foreach(it, &host->tenants)
     {
         const struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
-        load += residency_load(t->loan, gpu_tenant_devices(t, 0), device);
+        load += residency_load(t->loan, gpu_tenant_home(t), device);
     }
     return load + residency_load_elsewhere(host->lend, device);
 }

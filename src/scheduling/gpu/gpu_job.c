@@ -128,13 +128,30 @@ static void request_yield(struct gpu_job *job)
 
 /* ---- processes that choose their own GPUs ---- */
 
+/* The first process decides for the job, so that its ranks and children agree. GPUs of several
+ * models keep their order, because the first is the fastest. */
+static uint64_t choose_first_gpu(const struct gpu_tenant *tenant, const struct gate_process *p)
+{
+    uint64_t gpu = p->naming.count ? 0 : gpu_host_choose_devices(tenant->host, 1);
+    if (gpu && (gpu | residency_same_model(tenant->host->lend, gpu)) == p->claimable)
+        return gpu;
+    return p->claimable & -p->claimable;
+}
+
 bool gpu_job_welcome_run(struct gpu_tenant *tenant, struct gate_process *p)
 {
     if (!is_run_job(tenant))
         return false;
     p->claimable = residency_responding_devices(tenant->host->lend);
+    if (!(tenant->first_gpu & p->claimable))
+        tenant->first_gpu = choose_first_gpu(tenant, p);
+    uint64_t last = p->claimable & (tenant->first_gpu - 1);
+    p->rotation = __builtin_popcountll(last);
+    p->page->is_reordered = last != 0;
     gpu_tenant_adopt(tenant, p, 0);
-    autofree char *ids = residency_device_list(tenant->host->lend, p->claimable);
+    autofree char *head = residency_device_list(tenant->host->lend, p->claimable & ~last);
+    autofree char *tail = residency_device_list(tenant->host->lend, last);
+    autofree char *ids = xasprintf(last ? "%s,%s" : "%s%s", head, tail);
     gate_process_send(p, GATE_WELCOME, ids);
     checkpointer_prepare(tenant->host->checkpointer);
     return true;
@@ -145,6 +162,9 @@ void gpu_job_read_claims(struct gate_process *p)
     if (!p->claimable || !p->waiting)
         return;
     uint64_t claims = p->page->claims;
+    if (p->rotation)
+        claims =
+            claims << p->rotation | claims >> (__builtin_popcountll(p->claimable) - p->rotation);
     p->devices = 0;
     for (uint64_t rest = p->claimable; rest; rest &= rest - 1, claims >>= 1)
         if (claims & 1)
@@ -250,6 +270,7 @@ struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
                               .tell = on_loan_event,
                               .arg = job};
     gpu_tenant_init(&job->tenant, host, &job->loan, &job_ops);
+    job->tenant.exit = SCHED_EXIT_NEVER;
     list_init(&job->runs);
     suspender_init(&job->suspender, host->loop, host->lend, &job->loan, job_runs_ask);
     return &job->tenant;

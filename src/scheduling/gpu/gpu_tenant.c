@@ -45,6 +45,12 @@ uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid)
     return devices;
 }
 
+uint64_t gpu_tenant_home(const struct gpu_tenant *t)
+{
+    uint64_t devices = gpu_tenant_devices(t, 0);
+    return devices ? devices : t->first_gpu;
+}
+
 bool gpu_tenant_missed_pool(const struct gpu_tenant *t, pid_t pid)
 {
     foreach_process(p, t)
@@ -103,7 +109,7 @@ static void publish_residency(struct gpu_tenant *t)
 {
     int32_t pids[LEASE_PROCESSES_MAX] = {0};
     size_t count = 0;
-    struct loan_tenant tenant = {.home = gpu_tenant_devices(t, 0)};
+    struct loan_tenant tenant = {.home = gpu_tenant_home(t)};
     foreach_process(p, t)
     {
         if (!p->has_context || count == COUNTOF(pids))
@@ -125,6 +131,7 @@ static void publish_residency(struct gpu_tenant *t)
                               .unmovable = tenant_unmovable_share(t),
                               .offload_us = MIN(tenant_offload_cost_us(t), LEASE_HANDOVER_MAX_US),
                               .context = tenant_context_share(t),
+                              .exit = t->exit,
                               .movable = tenant_movable_devices(t)};
     tenant.traits.residue = tenant.can_checkpoint ? 0 : tenant.traits.unmovable;
     if (tenant.traits.residue)

@@ -60,7 +60,9 @@ struct gpu_tenant {
     uint32_t named_gpus;                 /* see gpu_host_note_code() */
     uint32_t obtainable_gpus; /* when a process last left their number to the gate; or 0 */
     bool knows_hidden_gpus;   /* its user was told that it sees fewer */
-    bool warned;              /* of the pending revocation */
+    enum sched_exit exit;     /* set by the owner */
+    uint64_t first_gpu; /* that the processes of `reitos run` see as GPU 0; or 0: not chosen */
+    bool warned;        /* of the pending revocation */
     /* monotonic microseconds; 0: not applicable */
     int64_t retry_us;         /* no checkpoint is attempted before this */
     int64_t restore_us;       /* nor a restore before this */
@@ -118,6 +120,7 @@ void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan_usage *ended, 
 
 /* The GPUs that `pid`, or with 0 any of its processes, sees; a bit for each. */
 uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid);
+uint64_t gpu_tenant_home(const struct gpu_tenant *t); /* those, or the one that it will use */
 /* `pid` initialized CUDA while no GPU of the pool was attached, so it will never see one. */
 bool gpu_tenant_missed_pool(const struct gpu_tenant *t, pid_t pid);
 uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t); /* now in host memory */

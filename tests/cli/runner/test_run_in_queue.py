@@ -17,11 +17,11 @@ for line in sys.stdin:
 RETAIN = "cu.call('cuDevicePrimaryCtxRetain', ctypes.byref(ctypes.c_void_p()), {})"
 
 
-def start(lab, *options):
+def start(lab, *options, arguments=()):
     """Returns a script that evaluates its input. Its `view` says which GPUs it sees."""
     (lab.folder / "script.py").write_text(SCRIPT)
     lab.daemon.env["REITOS_PYTHON"] = str(VENV / "bin/python")
-    script = lab.start("run", *options, "script.py", cwd=lab.folder, stdin=subprocess.PIPE)
+    script = lab.start("run", *options, "script.py", *arguments, cwd=lab.folder, stdin=subprocess.PIPE)
     script.view = script.stdout.readline().strip()
     return script
 
@@ -60,8 +60,9 @@ def test_it_sees_all_gpus_and_leases_those_that_it_uses(gpu_lab):
     finish_cell = lab.occupy(lab.notebook())
     script = start(lab)
     assert script.view == "2 None"
-    assert evaluate(script, RETAIN.format(1)) == "None"
-    send(script, RETAIN.format(0))
+    assert evaluate(script, RETAIN.format(0)) == "None"
+    assert script.pid in lab.cuda.processes(1)  # the free one comes first
+    send(script, RETAIN.format(1))
     await_queue(script)
     finish_cell()
     assert script.stdout.readline() == "None\n"
@@ -74,6 +75,37 @@ def test_it_sees_all_gpus_and_leases_those_that_it_uses(gpu_lab):
     assert script.pid in lab.cuda.processes(1)
     assert any(name.startswith("exec:run:") for name in lab.tenants())
     finish(script)
+
+
+@pytest.mark.quick_with_broker
+def test_scripts_take_different_gpus_unless_they_name_one(gpu_lab):
+    lab = gpu_lab(gpus=3, shared=True)
+    scripts = [start(lab) for _ in range(3)]  # none has used its GPU when the next one chooses
+    scripts.append(start(lab, arguments=["gpu=1"]))
+    for script, ordinal, gpu in zip(scripts, (0, 0, 1, 1), (0, 1, 0, 1), strict=True):
+        assert evaluate(script, RETAIN.format(ordinal)) == "None"
+        assert script.view == "3 None" and script.pid in lab.cuda.processes(gpu)
+    leased = {row["kernel"].split(":")[2]: row["devices"] for row in lab.json("devices")["loans"]}
+    assert [leased[str(script.pid)] for script in scripts] == [[lab.cuda.uuid(gpu)] for gpu in (0, 1, 0, 1)]
+    child = "__import__('subprocess').call([sys.executable, '-c', 'import cu; cu.put(bytes(1)); input()'])"
+    before = len(lab.cuda.processes(1))
+    send(scripts[1], child)
+    wait_until(lambda: len(lab.cuda.processes(1)) > before, "the child to use its parent's GPU")
+    assert evaluate(scripts[1], "") == "0"
+    for script in scripts:
+        finish(script)
+
+
+@pytest.mark.parametrize("brokered", [False], ids=["local"])  # a broker would not get the variable
+def test_a_queue_of_some_gpus_does_not_hide_the_others(gpu_lab):
+    lab = gpu_lab(gpus=3, env={"CUDA_VISIBLE_DEVICES": "0,1"})
+    finish_cell = lab.occupy(lab.notebook())
+    del lab.daemon.env["CUDA_VISIBLE_DEVICES"]
+    script = start(lab)
+    assert script.view == "3 None"
+    assert evaluate(script, RETAIN.format(1)) == "None" and script.pid in lab.cuda.processes(1)
+    finish(script)
+    finish_cell()
 
 
 @pytest.mark.extended
