@@ -10,10 +10,12 @@
 #define DEATHS_MAX 2 /* a single process may have been killed by its user */
 #define FILE_MAX 1024
 
+/* Every user sees the fault, but the remedy is for whoever runs the server. */
 static void set_stored_fault(struct driver_trust *trust, const char *cause)
 {
-    trust->fault = xasprintf("%.*s; to try this driver again, delete %s and restart the server",
-                             (int)strcspn(cause, "\n"), cause, trust->path);
+    trust->fault = xasprintf("%.*s", (int)strcspn(cause, "\n"), cause);
+    log_warn("to try this GPU driver again, delete the file and restart the server", "file",
+             trust->path, NULL);
 }
 
 void driver_trust_identify(struct driver_trust *trust, const char *version)
@@ -46,7 +48,7 @@ void driver_trust_revoke(struct driver_trust *trust, const char *what,
         trust->fault = xasprintf("%s; run reitos doctor --gpu", cause);
     log_warn("GPU checkpoints are off", "reason", trust->fault, NULL);
     trust->notice = xasprintf("GPU checkpoints are off, because %s. An idle kernel now releases "
-                              "its GPU by restarting from its saved state.",
+                              "its GPU by offloading, or by restarting from its saved state.",
                               trust->fault);
 }
 

@@ -1,6 +1,10 @@
 """Time in the GPU queue does not make a savepoint overdue. The GPU is a test double."""
 
+import pytest
+
 from aside_lab import AsideLab, codes_of
+from offload_lab import STUDENT_MIB, OffloadLab
+from waiting import wait_until
 
 WAITS_FOR_AN_HOUR = """import threading
 from reitos.resources import gate
@@ -15,6 +19,17 @@ def let_an_hour_pass():
 cu.put(b'mine')  # this fits, so that the only wait from here on is the long one
 threading.Thread(target=let_an_hour_pass).start()
 cu.call('cuMemAlloc_v2', cu.c.byref(cu.c.c_uint64()), cu.c.c_size_t(100 << 20))"""
+POLLS_WHILE_PARKED = """import pathlib, sys
+from reitos.autosave.checking.protection import Protection
+from reitos.resources import gate
+sys.modules['reitos.state.common.timers'].timers.set(parking_reach_s=30, overdue_min_s=1800)
+def poll_after_an_hour(self, poll=Protection.poll):
+    if not (gate.is_offloaded() and self._activity.is_engaged):
+        return poll(self)
+    self._saved_at -= 3600
+    poll(self)
+    pathlib.Path(os.environ['REITOS_TEST_CUES'], 'overdue').write_text(str(self._is_overdue()))
+Protection.poll = poll_after_an_hour"""
 
 
 def test_a_queued_cell_is_not_called_unprotected(gpu_lab, tmp_path):
@@ -26,3 +41,17 @@ def test_a_queued_cell_is_not_called_unprotected(gpu_lab, tmp_path):
     result = aside.student.collect(request)
     assert result.status == "ok", result.reply
     assert "savepoints-lacking" not in codes_of(result)
+
+
+@pytest.mark.extended
+def test_a_loop_that_is_offloaded_at_a_boundary_is_not_overdue(gpu_lab, tmp_path):
+    offload = OffloadLab(gpu_lab, tmp_path, env={"REITOS_STATE_AUTOSAVE": "0.5"})
+    trainer = offload.lab.notebook("import training\nmodel = training.Model(140)", POLLS_WHILE_PARKED)
+    cell = trainer.c.execute_async("while training.report():\n    model.step()")
+    offload.await_savepoint()
+    release = offload.lab.occupy(offload.student, mib=STUDENT_MIB)
+    verdict = offload.cues / "overdue"
+    wait_until(lambda: verdict.exists() and verdict.read_text(), "the loop to be parked", details=offload.log)
+    release()
+    offload.stop()
+    assert trainer.collect(cell).status == "ok" and verdict.read_text() == "False"

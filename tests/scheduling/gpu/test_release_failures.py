@@ -127,6 +127,7 @@ def test_foreign_process_can_be_ignored(gpu_lab):
 def test_a_driver_that_damages_data_gets_no_kernel_and_is_reported_once(gpu_lab):
     lab = gpu_lab(knobs={"corrupt_restore": True})
     a, b = lab.notebook("x = 42"), lab.notebook()
-    assert "a restore changed the test data" in a.shown(a.run(USE))
+    notice = a.shown(a.run(USE))
+    assert "a restore changed the test data" in notice and ".fault" not in notice
     assert "checkpoints are off" not in b.shown(b.run(USE))
     assert a.text("print(x)") == "42" and lab.cuda.attempts("lock") == 0

@@ -295,6 +295,8 @@ class Protection:
 
     def poll(self) -> None:
         """Reports an overdue savepoint, advances the rehearsal, and updates the verdict."""
+        if gate.is_waiting():  # first, because a loop that is offloaded at a boundary counts as engaged
+            self._saved_at = time.monotonic()
         frame = _state.current_frames().get(threading.main_thread().ident or 0)
         if self._is_closed or self._activity.is_engaged or self._code.root is None or frame is None:
             return
@@ -305,7 +307,7 @@ class Protection:
         self._of_children = self._read_children(wait)
         self._note_place()
         # No savepoint is expected in these states, so their time does not count towards an overdue one.
-        if is_excused or self._children_save(wait) or gate.is_waiting() or self._schedule.is_held:
+        if is_excused or self._children_save(wait) or self._schedule.is_held:
             self._saved_at = time.monotonic()
         elif self._is_overdue() and not self._saver.off and not self._queue.complaint:
             self._report_overdue(wait, waits_for_thread)
