@@ -192,7 +192,7 @@ bool kernel_waits_asleep(struct kernel *k)
 
 void kernel_cell_ended(struct kernel *k, const struct jmsg *m)
 {
-    kernel_gpu_end_wait(k);
+    kernel_gpu_cell_ended(k);
     kernel_lease_end(k);
     kernel_preempt_cell_ended(k, m);
     admission_end(k->admission, m);

@@ -1,4 +1,10 @@
-/* A kernel as a GPU tenant (gpu/gpu_tenant.h): eviction by restart, and notices in its cells. */
+/* A kernel as a GPU tenant (gpu/gpu_tenant.h): eviction by restart, and notices in its cells.
+ *
+ * Where the driver cannot swap it out, only an exit frees a kernel's context. So that the scheduler
+ * knows beforehand whether that is possible, the kernel is probed soon after each cell, which costs
+ * little. If it is likely to have to exit, it also runs its trial restore, which costs as much as
+ * its imports. Such trials take turns, and the next cell cancels one. The result is only a
+ * forecast, because the eviction asks again. */
 #include <string.h>
 
 #include "base/alloc.h"
@@ -12,12 +18,21 @@
 /* A release in mid-cell makes the save after that cell queue for the GPU, so it is not hurried. */
 #define IDLE_IN_CELL_US (30 * SCHED_SECOND)
 #define IDLE_BETWEEN_CELLS_US SCHED_SECOND
+#define PROBE_MS 500
+/* The least recently used kernel exits first, so a user who runs a cell every minute costs no
+ * trials, unless an exit has been demanded on this host within CROWDED_US. */
+#define TRIAL_IDLE_US (60 * SCHED_SECOND)
+#define CROWDED_US (600 * SCHED_SECOND)
+/* A user who keeps sending cells must not keep others waiting for ever. */
+#define WITHDRAWAL_INTERVAL_US (30 * SCHED_SECOND)
 
 struct kernel_gpu {
     bool requested;       /* a process has asked the gate for a GPU */
     bool relocating;      /* a restart on another GPU was attempted for the next cell */
     int64_t last_cell_us; /* monotonic; when the last cell started */
-    char *notice;         /* for the next cell; or NULL */
+    int64_t withdraw_us;  /* monotonic; no cell withdraws an eviction before this */
+    struct loop_timer *probe_timer;
+    char *notice; /* for the next cell; or NULL */
     struct {
         struct jmsg *cell; /* the last one that showed a wait */
         char *text;        /* what it shows; NULL once the wait is over */
@@ -96,9 +111,42 @@ static void evict_kernel(void *arg)
         gpu_tenant_refuse(&k->gpu, "the kernel cannot be restarted until its cell finishes");
     if (!kernel_lease_yields(k) || !kernel_renews(k)) {
         log_info("a kernel is asked to leave its GPU", "kernel", k->id, NULL);
+        k->host->gpus->crowded_until_us = sys.mono_us() + CROWDED_US;
         kernel_lease_yield(k);
         kernel_renew(k);
     }
+}
+
+/* The user is back, so another kernel's context should go. Memory that only the exit would free
+ * is not kept in this way, because the others would have to wait for the whole cell. */
+static void withdraw_eviction(struct kernel *k)
+{
+    bool keeps_memory = k->loan.tenant.allocated && !k->loan.tenant.is_offloaded;
+    if (keeps_memory || k->gpu.evicted_us)
+        return;
+    if (sys.mono_us() < k->gpu_use->withdraw_us || !residency_is_shared(k->host->lend))
+        return;
+    k->gpu_use->withdraw_us = sys.mono_us() + WITHDRAWAL_INTERVAL_US;
+    kernel_withdraw_eviction(k);
+}
+
+static bool is_trial_due(const struct kernel *k)
+{
+    int64_t now = sys.mono_us();
+    if (now < k->host->gpus->crowded_until_us)
+        return loan_status(&k->loan)->resident;
+    return k->loan.tenant.is_offloaded && now - k->stir_us > TRIAL_IDLE_US;
+}
+
+static void probe_exit(void *arg)
+{
+    struct kernel *k = arg;
+    bool is_settled =
+        k->is_probed && (k->gpu.exit != SCHED_EXIT_SLOW || !loan_status(&k->loan)->resident);
+    if (is_settled || k->state != KSTATE_READY || execq_running(k->queue))
+        k->gpu_use->probe_timer = loop_timer_stop(k->gpu_use->probe_timer);
+    else if (!k->loan.tenant.can_checkpoint && (!k->is_probed || is_trial_due(k)))
+        kernel_sleep_probe(k, is_trial_due(k));
 }
 
 static void warn_in_last_cell(void *arg)
@@ -121,7 +169,7 @@ static void record_kill_reason(void *arg, pid_t pid, const char *reason)
     }
 }
 
-void kernel_gpu_end_wait(struct kernel *k)
+static void end_wait(struct kernel *k)
 {
     if (!k->gpu_use->wait.text)
         return;
@@ -155,7 +203,7 @@ static void show_wait(void *arg, const char *text)
     struct jmsg *cell = running ? running : execq_next_cell(k->queue);
     bool same_cell = cell == k->gpu_use->wait.cell;
     if (!text || !same_cell)
-        kernel_gpu_end_wait(k);
+        end_wait(k);
     bool shown_elsewhere = kernel_lease_halted(k) || kernel_preempt_is_away(k) ||
                            admission_state(k->admission) == ADMISSION_LEASING;
     if (!text || !cell || shown_elsewhere ||
@@ -198,6 +246,8 @@ static void resume_held_requests(void *arg)
         kernel_interrupt_now(k);
     if (admission_state(k->admission) == ADMISSION_RELEASING_GPU && k->pid)
         kernel_retry_admission(k);
+    if (admission_state(k->admission) == ADMISSION_EVICTING && kernel_lease_yields(k))
+        withdraw_eviction(k);
 }
 
 /* Without the driver's help, only a new process can use another GPU, and a cell that has started
@@ -206,7 +256,7 @@ static bool leaves_full_gpu(struct kernel *k, bool requests_gpu)
 {
     bool likely_uses_gpu = requests_gpu || k->gpu.used_us > k->gpu_use->last_cell_us;
     if (!k->gpu_use->relocating && likely_uses_gpu && k->pid && kernel_keeps_state(k) &&
-        gpu_tenant_is_stranded(&k->gpu)) {
+        k->gpu.exit != SCHED_EXIT_NEVER && gpu_tenant_is_stranded(&k->gpu)) {
         k->gpu_use->relocating = true;
         kernel_renew(k);
     }
@@ -231,13 +281,24 @@ void kernel_gpu_cell_started(struct kernel *k)
     jmsg_unref(k->last_cell);
     k->last_cell = jmsg_ref(execq_running(k->queue));
     k->gpu_use->last_cell_us = sys.mono_us();
-    k->gpu_use->relocating = false;
+    k->gpu_use->relocating = k->is_probed = false;
     k->loan.user = json_get_str(k->spec, "user", ""); /* queries report its limits */
     autofree char *notice = STEAL(k->gpu_use->notice);
     if (!notice && k->loan.blocked)
         notice = gpu_tenant_describe_blocking(&k->gpu, "kernel");
     if (notice)
         kernel_show(k, execq_running(k->queue), MSG_GPU_BETWEEN_CELLS, notice, 0);
+}
+
+void kernel_gpu_cell_ended(struct kernel *k)
+{
+    end_wait(k);
+    k->gpu_use->probe_timer = loop_timer_stop(k->gpu_use->probe_timer);
+    if (!kernel_keeps_state(k))
+        k->gpu.exit = SCHED_EXIT_NEVER;
+    else if (k->host->gpus->server)
+        k->gpu_use->probe_timer =
+            loop_timer_start(k->host->loop, PROBE_MS, PROBE_MS, probe_exit, k);
 }
 
 void kernel_gpu_init(struct kernel *k)
@@ -266,5 +327,6 @@ void kernel_gpu_free(struct kernel *k)
     k->last_cell = jmsg_unref(k->last_cell);
     free(k->gpu_use->wait.text);
     free(k->gpu_use->notice);
+    loop_timer_stop(k->gpu_use->probe_timer);
     free(k->gpu_use);
 }

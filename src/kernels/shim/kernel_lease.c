@@ -346,9 +346,10 @@ bool kernel_lease_yields(const struct kernel *k)
 void kernel_lease_stays(struct kernel *k, const char *why)
 {
     free(k->lease->stays);
-    k->lease->stays = xstrdup(why);
+    k->lease->stays = why ? xstrdup(why) : NULL;
     if (k->lease->yields) {
-        gpu_tenant_refuse(&k->gpu, why);
+        if (why)
+            gpu_tenant_refuse(&k->gpu, why);
         lend_stays(k->host->lend, &k->loan);
     }
     k->lease->yields = 0;
@@ -357,6 +358,7 @@ void kernel_lease_stays(struct kernel *k, const char *why)
 
 void kernel_lease_left(struct kernel *k)
 {
+    k->gpu.exit = SCHED_EXIT_SLOW;
     k->lease->yields = 0;
     if (!loan_status(&k->loan)
              ->resident) /* otherwise the tenant reports when its processes are gone */

@@ -62,6 +62,7 @@ struct kernel {
     int64_t stir_us;               /* monotonic; the last activity */
     int64_t cell_us;        /* monotonic; the running cell started, or was woken for an interrupt */
     struct jmsg *last_cell; /* the last one that started; shows warnings while the kernel is idle */
+    bool is_probed;         /* kernel_sleep_probe() has been answered since then */
     struct jmsg *taken;     /* the cell that ran when another node was lost; or NULL */
 
     /* modules that know nothing of kernels */
@@ -240,7 +241,7 @@ void kernel_lease_end(struct kernel *k);            /* the cell has ended, or ha
 void kernel_lease_show_cancelled(struct kernel *k); /* before that, if it never started */
 int kernel_lease_thaw(struct kernel *k);   /* resumes a paused cell for a signal; 0: none was */
 void kernel_lease_yield(struct kernel *k); /* others wait for the devices that its process uses */
-void kernel_lease_stays(struct kernel *k, const char *why); /* after kernel_renew(): it cannot */
+void kernel_lease_stays(struct kernel *k, const char *why); /* it cannot exit; NULL: need not */
 void kernel_lease_left(struct kernel *k);                   /* its process has ended */
 /* Replaces the loan with one that includes the GPUs of the kernel's processes. */
 int kernel_lease_add_gpus(struct kernel *k, struct err *e);
@@ -381,6 +382,11 @@ bool kernel_fall_asleep(struct kernel *k); /* its process has ended; false: for 
 void kernel_renew(struct kernel *k); /* another process, with the same state, serves what waits */
 void kernel_sleep_note_reply(struct kernel *k, const struct jmsg *reply); /* %reitos restart */
 bool kernel_renews(const struct kernel *k);
+/* Asks whether it could exit, and with `runs_trial` to try its restore. The answer sets gpu.exit.
+ */
+void kernel_sleep_probe(struct kernel *k, bool runs_trial);
+/* Does nothing if it is too late, or if a migration or the user needs the new process too. */
+void kernel_withdraw_eviction(struct kernel *k);
 void kernel_cancel_leaving(struct kernel *k);
 const char *kernel_migration_refusal(const struct kernel *k); /* why the last one failed; or NULL */
 
@@ -402,7 +408,7 @@ bool kernel_gpu_was_requested(const struct kernel *k); /* through the gate, at a
 /* Whether the next cell must wait for the release of the GPU; kernel_retry_admission() follows. */
 bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu);
 void kernel_gpu_cell_started(struct kernel *k);
-void kernel_gpu_end_wait(struct kernel *k);
+void kernel_gpu_cell_ended(struct kernel *k);
 
 /* kernel_defer.c */
 struct deferral {

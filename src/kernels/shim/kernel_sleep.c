@@ -95,6 +95,7 @@ static void ask(struct kernel *k, int now)
         k->sleep->leaves || checks, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
     if (k->sleep->restarted && !k->sleep->leaves)
         json_object_set_new(content, "restart", json_true());
+    json_object_set_new(content, "evicted", json_boolean(kernel_lease_yields(k)));
     if (json_get_bool(content, "leaves", 0))
         json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
@@ -103,6 +104,23 @@ static void ask(struct kernel *k, int now)
         log_warn("a kernel cannot be asked to sleep", "kernel", k->id, "reason", e.msg, NULL);
     else
         snprintf(k->sleep->asked_id, sizeof k->sleep->asked_id, "%s", h->msg_id);
+}
+
+void kernel_sleep_probe(struct kernel *k, bool runs_trial)
+{
+    autojson json_t *content = json_pack("{s:b}", "probe", runs_trial);
+    autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
+    IGNORE_RESULT(kconn_send(k->conn, m, NULL)); /* the caller repeats it until it is answered */
+}
+
+static void note_probe(struct kernel *k, const json_t *reply)
+{
+    if (json_get_bool(reply, "saving", 0) || execq_running(k->queue))
+        return;
+    k->is_probed = true;
+    k->gpu.exit = json_get_bool(reply, "tried", 0) ? SCHED_EXIT_READY : SCHED_EXIT_SLOW;
+    if (*json_get_str(reply, "reason", ""))
+        k->gpu.exit = SCHED_EXIT_NEVER;
 }
 
 static bool answers_last_request(const struct kernel *k, struct jmsg *m)
@@ -143,7 +161,7 @@ static void stays_here(struct kernel *k, const char *why)
     kernel_retry_admission(k);
 }
 
-/* No other process can go on with its state. */
+/* No other process can go on with its state; or, without `why`, none has to. */
 static void refuse(struct kernel *k, const char *why)
 {
     k->sleep->renews = 0;
@@ -324,6 +342,12 @@ void kernel_abandon(struct kernel *k)
     k->sleep->leaves = k->state != KSTATE_DEAD;
 }
 
+void kernel_withdraw_eviction(struct kernel *k)
+{
+    if (k->state == KSTATE_READY && !k->sleep->leaves && !k->sleep->restarted)
+        refuse(k, NULL);
+}
+
 void kernel_cancel_leaving(struct kernel *k)
 {
     k->sleep->leaves = k->sleep->renews = 0;
@@ -356,6 +380,10 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
     autojson json_t *content = NULL;
     if (!jmsg_is(m, "reitos_sleep_reply") || jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return;
+    if (json_object_get(content, "tried")) {
+        note_probe(k, content);
+        return;
+    }
     /* A slow kernel is asked repeatedly. Its late consent is no refusal to exit. */
     if (k->state == KSTATE_DROWSY && !answers_last_request(k, m))
         return;

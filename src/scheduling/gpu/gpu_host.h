@@ -13,7 +13,8 @@ struct gpu_host {
     struct lend *lend;          /* borrowed */
     const char *data, *runtime; /* the data folder; borrowed */
     struct list tenants;
-    int64_t polled_us; /* monotonic */
+    int64_t crowded_until_us; /* monotonic; until then, idle kernels expect to have to exit */
+    int64_t polled_us;        /* monotonic */
     struct handover_cost offload_cost, reload_cost;
     struct nvml *nvml; /* for the sizes of contexts; NULL until one is measured */
     /* NULL until gpu_host_enable() */

@@ -4,7 +4,7 @@ the process in the same way, but has its own rule (moves.py).
 
 The shim asks on the control channel (shim/kernel_sleep.c): first whether the kernel may sleep, which
 makes it save what changed after its last cell and try a restore (restore_check.py); then,
-with all requests held back, to end itself.
+with all requests held back, to end itself. A probe (shim/kernel_gpu.c) only asks whether it could.
 """
 
 import asyncio
@@ -53,6 +53,8 @@ class SleepRequests:
         if said["reason"] and parent["content"].get("restart"):
             self.notices.withdraw(NOT_RESTARTED)  # the shim may have asked twice
             self.notices.tell(message(NOT_RESTARTED, why=said["reason"]), True, code=NOT_RESTARTED)
+        if "probe" in parent["content"]:
+            said = {**said, "tried": self.idle.check.has_passed()}
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
@@ -102,6 +104,8 @@ class Idle:
 
     def decide(self, content):
         """Returns the reasons to stay awake, or None while a save or a trial restore is in progress."""
+        if "probe" in content:
+            return self.probe(content["probe"])
         self.leaves_host, wanted = content.get("leaves", False), content.get("wanted", False)
         restarts = content.get("restart", False)  # the user has accepted what that loses; see restart.py
         if "request" in content:
@@ -111,7 +115,8 @@ class Idle:
         if self.leaves_host:
             reasons = self.moves.obstacles()
         else:
-            reasons = list(self.gaps.saving_faults()) if restarts else self.reasons(wanted)
+            ignores_doubts = wanted and not content.get("evicted")
+            reasons = list(self.gaps.saving_faults()) if restarts else self.reasons(ignores_doubts)
         if self.leaves_host and self.first_request.must_warn_of_older_values():
             reasons.append(message("awake-state-outdated"))
         if wanted and reasons and all(device_memory.LIMITS in why for why in reasons):
@@ -127,6 +132,19 @@ class Idle:
         if self.leaves_host and not reasons:
             reasons = self.moves.prepare(content.get("request"))
         return reasons or [why for step in self.before_exit for why in step() or ()]
+
+    def probe(self, runs_trial: bool) -> list[str] | None:
+        """Returns what would prevent an eviction, or None while a save or a trial restore is in progress."""
+        if self.saver.due is not None or self.saver.deferred or self.queue.waiting or self.check.task:
+            return None
+        reasons = self.reasons()
+        if reasons or not runs_trial or self.recovery.deferred or self.check.has_passed():
+            return [why for why in reasons if device_memory.LIMITS not in why]  # an eviction lifts these
+        if self.context is not None:
+            self.compare()
+        else:
+            self.check.start(False)
+        return None
 
     def empty_devices(self):
         """Others wait for them, and too much is there for a save after each cell."""
@@ -144,12 +162,13 @@ class Idle:
             self.context.run(self.background.compare, True, may_yield=may_yield)
         self.context = None
 
-    def reasons(self, wanted=False):
-        """Sentences; none when the process can be dropped at any time. `wanted`: to release devices, which
-        matters more than an autograd graph that may never be used, or native state that may not exist."""
+    def reasons(self, ignores_doubts=False):
+        """Sentences; none when the process can be dropped at any time. A cell's own request for other devices
+        matters more than the doubts: an autograd graph that may never be used, or native state that may not
+        exist."""
         kept = [message("awake-kept")] if ambient.kept else []
         return [*kept, *self.gaps.unsaved(), *self.gaps.changed_code(), *self.check.failures(),
-                *(() if wanted else self.gaps.doubts()), *self.activity.losses(), *self.activity.peers()]
+                *(() if ignores_doubts else self.gaps.doubts()), *self.activity.losses(), *self.activity.peers()]
 
 
 def changed_code(imports):

@@ -96,7 +96,7 @@ class RestoreCheck:
         return self.version == self._queue.version and not self.reasons
 
     def is_running(self, urgent: bool) -> bool:
-        if urgent and not self.urgent:
+        if urgent and not self.urgent and self.process is None:
             self.cancel()  # it may be waiting for its turn
         return self.task is not None
 
