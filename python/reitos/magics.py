@@ -23,6 +23,8 @@
     %reitos open [VERSION]         load a savepoint and its local variables, without running it
     %reitos restart [--force]      start a new process, as a new package needs, and keep the
                                    variables; --force accepts losing what cannot be saved
+    %reitos release                free the kernel's GPU memory by sleeping until the next cell,
+                                   unless something would be lost
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
     %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
     %reitos verify [VERSION]       read a version and verify its checksums
@@ -374,6 +376,11 @@ class Commands:
             raise UsageError("%reitos restart [--force]")
         restart.request(self.keeper.shell, self.keeper.idle, self.keeper.checkout.settled, bool(words))
         print("The kernel restarts after this cell, and keeps its variables.")
+
+    def do_release(self):
+        from reitos.state.idling import restart
+        restart.release(self.keeper.shell, self.keeper.idle, self.keeper.checkout.settled)
+        print("The kernel now sleeps, which frees its GPU memory. The next cell restores its variables.")
 
     def do_undo(self, *words):
         from reitos.state.restoring import undo

@@ -28,6 +28,7 @@ class GuestCommands(Commands):
     do_devices = _needs_server("%reitos devices")
     do_keep = _needs_server("%reitos keep")
     do_drill = _needs_server("%reitos drill")
+    do_release = _needs_server("%reitos release")
     do_restart = _needs_server("%reitos restart")
 
     def __init__(self, keeper: GuestKeeper, offer: Offer, describe: Callable[[], str], data: str) -> None:

@@ -17,12 +17,13 @@ from reitos.autosave.saving.timeline.execution import Execution
 from reitos.autosave.saving.timeline.savepoints import describe_failure
 from reitos.autosave.service import Autosaver
 from reitos.kernel.unfinished import Unfinished
-from reitos.resources import resource_requests
+from reitos.resources import gate, resource_requests
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import missing_of
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.pytorch import device_barrier
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
@@ -48,6 +49,12 @@ def _describe_savepoint(execution: Execution, cell: RunningCell | None) -> dict[
             "continued_from": execution.continued_from, "is_new": execution.has_progressed,
             "is_last_job": execution.is_last_job, "durable_time": execution.durable_time or execution.time,
             **(cell.schedule.describe_progress() if cell else {})}
+
+
+def _count_gpu_bytes() -> int:
+    """Returns what PyTorch's allocator holds on all GPUs. It makes no context, and waits for no GPU."""
+    return sum(module.memory_reserved(index) for module in device_barrier.accelerators()
+               if module.__name__ == "torch.cuda" for index in range(module.device_count()))
 
 
 def _read_running(memory: mmap.mmap) -> tuple[str, str]:
@@ -157,6 +164,8 @@ class StatusFile:
                   "request": self._request,
                   "failure": self._queue.complaint and self._queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._outcome}
+        if not self._autosave.running and not gate.is_loaded():
+            status["gpu_bytes"] = _count_gpu_bytes()
         if coalesced := self._saver.coalescer.cells:
             status["coalesced_cells"] = coalesced[0], coalesced[-1]
         offered, running = self._autosave.savepoints.offered, self._autosave.savepoints.running

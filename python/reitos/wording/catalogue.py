@@ -715,6 +715,7 @@ TEXTS = {
     "recompute-unrecorded": "no version records the cell that created {name}",
     "recompute-uses-result": "cell [{count}] uses the result of the cell before it",
     "redirected-output-incomplete": "Its output is redirected, and lacks what it printed before the savepoint.",
+    "release-would-lose": "The GPU memory was not released, because the kernel cannot sleep:{losses}",
     "repeated-file-kept": "The run replaces {path}, which its interrupted attempt wrote. It is kept as {kept}.",
     "request-edited": "its resource request was edited",
     "requests-repeated": "The repeated steps contacted {hosts} again. If those requests change data, check for duplicates there.",

@@ -237,6 +237,21 @@ test('after Shut Down, a button restores the variables', async () => {
   await lab.output(2, 'still 2').waitFor();
 });
 
+test('the status item shows idle GPU memory, and releases it unless something would be lost', async () => {
+  // A mock of PyTorch's count, which ends with the process.
+  await lab.run(2, 'log = open("notes", "w"); __import__("sys").modules["reitos.kernel.status_file"]._count_gpu_bytes = (3 << 30).__int__');
+  await lab.indicator('GPU: 3.0 GiB idle. Release').click();
+  await lab.dialog.getByText('file open for writing').waitFor();
+  await press(lab.dialog, 'Close');
+  await lab.run(2, 'log.close(); print("closed")');
+  await lab.output(2, 'closed').waitFor();
+  await lab.indicator('idle. Release').click();
+  await lab.indicator('asleep').waitFor();
+  assert.equal(await lab.indicator('idle. Release').count(), 0);
+  await lab.run(2, 'print("awake", y)');
+  await lab.output(2, 'awake 2').waitFor();
+});
+
 test('the disk use is listed by notebook, and a history is deleted', async () => {
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   await daemon.api('DELETE', `api/kernels/${kernels.find(k => k.annotation.sessions[0].path === 'other.ipynb').id}`);

@@ -150,6 +150,10 @@ export async function showStatus(kernel: Kernel.IKernelConnection): Promise<void
   await showText('Save status', await runMagic(kernel, 'status'));
 }
 
+export async function releaseGpu(kernel: Kernel.IKernelConnection): Promise<void> {
+  announce('Release', await runMagic(kernel, 'release'));
+}
+
 export async function releaseResources(kernel: Kernel.IKernelConnection): Promise<void> {
   announce('Release', await runMagic(kernel, 'hold', 'off'));
 }

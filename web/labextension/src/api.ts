@@ -92,6 +92,8 @@ export interface KernelStatus {
     failure: string | null;
     unsaved: Record<string, string>;
     unrestored: string[];
+    /** What PyTorch holds between cells, if GPUs are not shared. */
+    gpu_bytes?: number;
     recovery: Recovery | null;
     autosave?: Autosave;
     unfinished?: Unfinished;

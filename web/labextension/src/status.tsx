@@ -6,7 +6,7 @@ import React from 'react';
 import { holdsGpu, isWaiting, type Tenant } from '../../common/api';
 import { formatBytes, formatTime, plural } from '../../common/format';
 import { summarizeVerification, type Verification } from '../../common/verification';
-import { reportFailure } from './actions';
+import { releaseGpu, reportFailure } from './actions';
 import type { KernelStatus, Mirror } from './api';
 import type { StatusMonitor } from './monitor';
 import { protectKernel } from './protect';
@@ -179,6 +179,7 @@ export class StatusItem extends ReactWidget {
     if (!status) return <></>;
     if (error) return <Indicator tone="bad" label="REITOS unreachable" detail={error} onClick={this.showHistory} />;
     const lease = describeLease(status);
+    const idleBytes = status.state === 'idle' ? status.report?.gpu_bytes : 0;
     const verification = status.report?.verification;
     return (
       <>
@@ -186,6 +187,11 @@ export class StatusItem extends ReactWidget {
         {verification && <Indicator {...describeVerification(verification)} onClick={this.showHistory} />}
         {mirror && <Indicator {...describeMirror(mirror)} onClick={this.showHistory} />}
         {lease && <Indicator {...lease} onClick={this.showDashboard} />}
+        {kernel && !!idleBytes && (
+          <Indicator tone="neutral" label={`GPU: ${formatBytes(idleBytes)} idle. Release`}
+            detail="Click to free this memory. The kernel sleeps, and the next cell restores its variables."
+            onClick={() => void reportFailure('Cannot release the GPU', releaseGpu(kernel))} />
+        )}
       </>
     );
   }

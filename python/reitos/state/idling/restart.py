@@ -2,7 +2,8 @@
 
 The cell's reply gets a payload. The shim then holds back the queued cells, and puts the kernel to sleep for an
 instant (idle.py), which waits until the state is on disk. If saving fails by then, the process stays, the next
-cell says so, and the queued cells run in it.
+cell says so, and the queued cells run in it. The next request starts the new process, so `%reitos release`
+frees a GPU in the same way.
 """
 
 from __future__ import annotations
@@ -38,6 +39,17 @@ def request(shell: Any, idle: Idle, save: Callable[[], object], is_forced: bool)
         device_memory.reset_limits()
         raise UsageError(message("restart-would-lose", losses="".join(f"\n  {loss}" for loss in losses)))
     shell.payload_manager.write_payload(PAYLOAD)
+
+
+def release(shell: Any, idle: Idle, save: Callable[[], int | None]) -> None:
+    """As request(), but nothing may be lost or in doubt, and the restore is tried first."""
+    version = save()
+    losses = idle.reasons()
+    if version and not losses:
+        losses = idle.check.run_now(version, True)
+    if losses:
+        raise UsageError(message("release-would-lose", losses="".join(f"\n  {loss}" for loss in losses)))
+    request(shell, idle, save, False)
 
 
 def follow_do_shutdown(shell: Any, loop: AbstractEventLoop, cells: CellTracker, gaps: StateGaps) -> None:

@@ -238,6 +238,8 @@ static int finish(const struct doctor *d, struct err *e)
     } else if (cli_given(c, "gpu") && !c->json && write_report(GPU_REPORT, report, &optional) < 0) {
         fprintf(stderr, "No report was written: %s. Select a file with --report.\n", optional.msg);
     }
+    if (cli_given(c, "gpu") && !c->json && !d->failed)
+        puts("\nTo turn GPU sharing on, start the server with: reitos up --lend-gpus");
     return d->failed;
 }
 
