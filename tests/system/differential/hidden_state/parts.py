@@ -276,7 +276,7 @@ quality = Average()""", "quality.update(RESULT)"),
 with open('scores.txt', 'a') as table:
     print(step, 'intersection', RESULT, file=table)"""),
     "metric that starts after the savepoint": Part("", "score = [None, RESULT][step > SAVED]"),
-    "list that starts after the savepoint": Part("scores = []", "scores.extend([RESULT] * (step > SAVED))"),
+    "list that starts after the savepoint": Part("marks = []", "marks.extend([RESULT] * (step > SAVED))"),
     # The next step rewrites no such file, and the wait lets its time show in which step it was written.
     "file for each step": Part("", """\
 with open(f'score{step}.txt', 'w') as table:
