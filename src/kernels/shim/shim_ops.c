@@ -133,7 +133,7 @@ static void set_lend(struct shim *s, const json_t *r)
                              .savepoints = suspension_mode(json_get_str(r, "savepoints", "auto")),
                              .loss_percent =
                                  (uint8_t)json_get_int(r, "max_loss", SCHED_LOSS_PERCENT),
-                             .idle_contexts = (uint8_t)json_get_int(r, "idle_contexts", 0),
+                             .idle_contexts = (uint32_t)json_get_int(r, "idle_contexts", 0),
                              .exclusive = json_get_bool(r, "exclusive", 0),
                              .hold_us = json_get_int(r, "hold_s", 0) * SCHED_SECOND,
                              .page_out = json_get_int(r, "page_out", 0),

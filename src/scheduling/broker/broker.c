@@ -92,7 +92,7 @@ static int start_scheduler(struct broker *b, struct err *e)
                              .quantum_us = conf_preempt_s(options) * SCHED_SECOND,
                              .savepoints = suspension_mode(options->lend_savepoints),
                              .loss_percent = (uint8_t)options->lend_max_loss,
-                             .idle_contexts = (uint8_t)options->gpu_idle_contexts,
+                             .idle_contexts = (uint32_t)options->gpu_idle_contexts,
                              .exclusive = options->gpu_exclusive,
                              .half_life_us = options->lend_half_life * SCHED_SECOND,
                              .long_us = options->lend_long * SCHED_SECOND,

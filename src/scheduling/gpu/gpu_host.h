@@ -16,7 +16,8 @@ struct gpu_host {
     int64_t crowded_until_us; /* monotonic; until then, idle kernels expect to have to exit */
     int64_t polled_us;        /* monotonic */
     struct handover_cost offload_cost, reload_cost;
-    struct nvml *nvml; /* for the sizes of contexts; NULL until one is measured */
+    struct nvml *nvml;      /* for the sizes of contexts; NULL until one is measured */
+    uint64_t context_bytes; /* of the context that was measured last; 0: none was */
     /* NULL until gpu_host_enable() */
     struct gate_server *server;
     struct checkpointer *checkpointer;

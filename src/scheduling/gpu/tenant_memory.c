@@ -85,7 +85,10 @@ static uint64_t nominal_context_bytes(const struct gate_process *p)
 
 static uint64_t context_bytes(const struct gate_process *p)
 {
-    return p->observed_context_bytes ? p->observed_context_bytes : nominal_context_bytes(p);
+    if (p->observed_context_bytes)
+        return p->observed_context_bytes;
+    uint64_t likely = p->tenant->host->context_bytes;
+    return min_bytes(nominal_context_bytes(p), likely ? likely : UNLIMITED);
 }
 
 /* Returns what the driver lists for the process on all GPUs, or 0, as in most containers. */
@@ -130,7 +133,7 @@ void tenant_measure_contexts(struct gpu_tenant *t, int64_t now)
         uint64_t allocated = read_bytes(&p->page->allocated);
         uint64_t listed = read_listed_bytes(t->host, p->pid);
         if (listed > allocated && allocated == p->page->allocated)
-            p->observed_context_bytes = listed - allocated;
+            t->host->context_bytes = p->observed_context_bytes = listed - allocated;
     }
 }
 

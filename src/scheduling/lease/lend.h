@@ -31,11 +31,11 @@ struct lend_conf {
     int64_t long_us;          /* las: sched_conf.threshold_us */
     int64_t quantum_us;       /* sched_conf.quantum_us */
     enum sched_savepoints savepoints;
-    uint8_t loss_percent;  /* sched_conf.loss_percent */
-    uint8_t idle_contexts; /* for which memory queries leave room on each GPU */
-    uint32_t simulated;    /* made-up devices */
-    int64_t hold_us;       /* the longest time for which a kernel may keep what it has */
-    int64_t page_out;      /* las: see pageout.h; 0: never */
+    uint8_t loss_percent;   /* sched_conf.loss_percent */
+    uint32_t idle_contexts; /* for which memory queries leave room on each GPU */
+    uint32_t simulated;     /* made-up devices */
+    int64_t hold_us;        /* the longest time for which a kernel may keep what it has */
+    int64_t page_out;       /* las: see pageout.h; 0: never */
     bool gpus;
     bool exclusive; /* GPUs are not shared by memory */
     /* as in struct devices_conf */

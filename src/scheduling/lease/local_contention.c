@@ -306,7 +306,11 @@ static void describe_suspensions(const struct lend *l, const struct loan *loan,
                                  struct holders holders, struct buf *text)
 {
     bool is_new = loan_state(loan) == LOAN_WAITS && !loan_status(loan)->returning;
-    if (holders.saves)
+    if (sched_would_block(local_backend(l)->sched, local_record(loan)->cell))
+        buf_add(text,
+                "\nThis kernel could not release the GPU afterwards, and a long run would not "
+                "fit beside it. Close its files and stop its threads, or wait for that run.");
+    else if (holders.saves)
         buf_add(text, "\nA long run is saving its work to step aside.");
     else if (holders.failed)
         buf_add(text, "\nA long run could not step aside, and keeps running for now.");

@@ -120,7 +120,7 @@ static int accept_inventory(struct remote *r, json_t *inventory, struct err *e)
     l->conf.simulated = (uint32_t)json_get_bool(inventory, "simulated", 0);
     l->conf.exclusive = !json_get_bool(inventory, "shared", 0);
     l->suspends = json_get_bool(inventory, "suspends", 0);
-    l->conf.idle_contexts = (uint8_t)json_get_int(inventory, "idle_contexts", 0);
+    l->conf.idle_contexts = (uint32_t)json_get_int(inventory, "idle_contexts", 0);
     l->conf.hold_us = json_get_int(inventory, "hold_us", 0);
     r->inaccessible = find_inaccessible(r);
     size.devices -= (uint32_t)__builtin_popcountll(r->inaccessible);

@@ -41,7 +41,7 @@ bool residency_is_shared(const struct lend *l)
     return lend_gpus(l) && !l->conf.exclusive && !lend_simulates(l);
 }
 
-unsigned residency_idle_contexts(const struct lend *l)
+uint64_t residency_idle_contexts(const struct lend *l)
 {
     return l->conf.idle_contexts;
 }

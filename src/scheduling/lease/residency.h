@@ -20,7 +20,7 @@ void residency_describe(struct lend *l, struct loan *loan, const struct loan_ten
 void residency_set_processes(struct lend *l, struct loan *loan, const int32_t *pids);
 
 bool residency_is_shared(const struct lend *l);         /* GPUs are shared by memory */
-unsigned residency_idle_contexts(const struct lend *l); /* see struct lend_conf */
+uint64_t residency_idle_contexts(const struct lend *l); /* see struct lend_conf */
 /* Requests another share of its one device for a granted loan; see sched_resize(). The status has
  * the answer, at once or after LOAN_WANTED. */
 void residency_resize(struct lend *l, struct loan *loan, uint32_t share);

@@ -483,8 +483,7 @@ static bool has_had_turn(const struct sched *s, const struct cell *c)
 
 bool planner_awaits_return(const struct sched *s, int64_t now, const struct cell *c)
 {
-    bool is_offloaded = c->state == CELL_PAUSED && c->kept;
-    return has_had_turn(s, c) && (is_offloaded || suspension_is_returning(s, now, c));
+    return has_had_turn(s, c) && (c->state == CELL_PAUSED || suspension_is_returning(s, now, c));
 }
 
 /* Returns the time until which new cells go before a run that awaits its return. */
@@ -571,8 +570,8 @@ static void admit_before_due_runs(struct ranked *order, size_t count)
         struct ranked *r = &order[i];
         if (r->urgency == URGENCY_CLAIMED || r->is_due)
             continue;
-        if (r->urgency == URGENCY_PAUSED && (r->cell->state == CELL_WAITS || r->cell->kept))
-            continue; /* a suspended or offloaded run that is not due yet */
+        if (r->urgency == URGENCY_PAUSED)
+            continue; /* a run that is not due yet */
         if (is_growing(r->cell)) {
             r->urgency = URGENCY_STARVING;
             r->key = MIN(r->cell->submitted, earliest);

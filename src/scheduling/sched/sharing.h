@@ -23,7 +23,6 @@
 #include "sched/sched.h"
 
 #define SCHED_QUANTUM_US (30 * SCHED_SECOND) /* the usual conf.quantum_us */
-#define SCHED_QUANTUM_HANDOVERS 10           /* in a whole turn, at SCHED_LOSS_PERCENT */
 #define SCHED_TRIM_US (2 * SCHED_SECOND)     /* a request waits this long for tenants to shrink */
 
 enum sched_eviction {

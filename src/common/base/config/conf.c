@@ -555,9 +555,6 @@ static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct
     if (c->lend_max_loss < 1 || c->lend_max_loss > 100)
         return err_set(e, ERR_CONFIG, "lend-max-loss: %lld is not a percentage from 1 to 100",
                        (long long)c->lend_max_loss);
-    if (c->gpu_idle_contexts > 100)
-        return err_set(e, ERR_CONFIG, "gpu-idle-contexts: %lld is not a number from 0 to 100",
-                       (long long)c->gpu_idle_contexts);
     resolve_broker(c);
     make_absolute(c, "python", c->python);
     if (is_file(c->carbon))
