@@ -410,4 +410,4 @@ print(*(size >> 20 for size in [*old, *new[1:]]))"""
 def test_nvml_reports_a_limit_too(lab):
     notebook = lab.notebook()
     assert notebook.text(f"%%reitos gpu-mem=40M\n{NVML_MEMORY}") == "40 30 10 40 0 30 10"
-    assert notebook.text(NVML_MEMORY) == "132 100 32 132 4 100 28"
+    assert notebook.text(NVML_MEMORY) == "116 84 32 116 0 84 32"  # less the room for idle contexts

@@ -17,7 +17,7 @@ def await_outsider(lab, gpu=0):
 
 @pytest.mark.quick_with_broker
 def test_kernels_share_what_other_programs_leave(gpu_lab):
-    lab = gpu_lab(shared=True, knobs={"foreign_mib": {0: 10}})
+    lab = gpu_lab(shared=True, gpu_idle_contexts=0, knobs={"foreign_mib": {0: 10}})
     with cuda_clients(lab.cuda) as start:
         start(22)
         await_outsider(lab)
