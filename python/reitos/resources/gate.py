@@ -86,6 +86,8 @@ def wanted() -> bool:
 
 def set_save_pending(pending: bool) -> None:
     """While a save is pending, the shim delays the release of the GPU, up to a deadline."""
+    if not pending and wanted():
+        mark_unused_blocks()  # the save has cancelled the marks of a trim
     if (gate := _library()) is not None:
         gate.reitos_gate_set_save_pending(int(pending))
 

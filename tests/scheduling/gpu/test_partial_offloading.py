@@ -1,0 +1,208 @@
+"""Only the missing bytes of a training leave the GPU, and no value changes. The GPUs are doubles."""
+
+import contextlib
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from aside_lab import NO_CHECKPOINTS
+from cuda_double import MIB, ML_PYTHON, CudaDouble
+from daemon import BUILD
+from offload_lab import GPU_MIB, OffloadLab
+from queued_run import torchrun
+from waiting import DEADLINE, scaled, wait_until
+
+MODEL_MIB = 200
+STUDENT_MIB = 60
+NO_SAVES = {"REITOS_STATE_AUTOSAVE": "0"}
+SLOW_PAUSE = {"handover_ms_per_gib": 20000}  # so that a busy host does not make offloading look dearer
+SETUP = f"import torch, training\nmodel = training.Model({MODEL_MIB})\nmodel.step()"
+# It copies almost nothing, so the doubles' counters show what offloading has copied.
+LOOP = "while training.report():\n    model.view[0, :1].cpu()\nprint(model.check())"
+DRIVERS = [pytest.param(NO_CHECKPOINTS, id="no-pause"), pytest.param({}, id="pause")]
+# A small tensor keeps the large block of a freed one from being trimmed.
+SPLIT_BLOCK = f"""
+import torch, training
+torch.empty({MODEL_MIB} << 20, dtype=torch.uint8, device="cuda")
+model = training.Model(20)
+model.step()
+assert torch.cuda.memory_reserved() >> 20 == {MODEL_MIB}
+"""
+# It trains for as long as the test asks. Plain Python then takes the same number of steps.
+TRAINING = """
+import hashlib, os, torch, torch.distributed as dist
+from torch import nn
+ranks, rank = int(os.environ.get("WORLD_SIZE", 1)), int(os.environ.get("RANK", 0))
+if ranks > 1:
+    dist.init_process_group("gloo")
+def add_up(tensor):
+    total = tensor.cpu()
+    if ranks > 1:
+        dist.all_reduce(total)
+    return total
+torch.manual_seed(0)
+rows = (190 // ranks) << 14
+table = nn.Embedding(rows, 16).requires_grad_(False)
+model = nn.Sequential(table, nn.Linear(16, 8), nn.ReLU(), nn.Dropout(0.2), nn.Linear(8, 1)).cuda()
+optimizer = torch.optim.AdamW(model[1:].parameters(), 0.01)
+torch.manual_seed(rank)
+initial, steps = model[1].weight.tolist(), 0
+while add_up(torch.tensor(int(goes_on(rank, steps)))) == ranks:
+    optimizer.zero_grad()
+    (model(torch.randint(rows, (256,), device="cuda")) - 1).square().mean().backward()
+    for parameter in model[1:].parameters():
+        parameter.grad.copy_(add_up(parameter.grad))
+    optimizer.step()
+    steps += 1
+assert model[1].weight.tolist() != initial and model[1].weight.isfinite().all()
+digest = hashlib.sha256()
+for parameter in model.parameters():
+    digest.update(parameter.detach().cpu().numpy())
+print(f"{steps} {digest.hexdigest()}\\n", end="", flush=True)
+"""
+UNTIL_STOPPED = "import training\ndef goes_on(rank, steps): return training.report(f'rank{rank}')\n"
+
+
+def train(lab, setup=SETUP):
+    trainer = lab.lab.notebook(setup)
+    cell = trainer.c.execute_async(LOOP)
+    lab.await_steps()
+    return trainer, cell
+
+
+def finish(lab, trainer, cell):
+    lab.await_steps()
+    lab.stop()
+    result = trainer.collect(cell)
+    assert result.text == "exact\n", result.reply
+
+
+@pytest.mark.quick_with_broker
+@pytest.mark.parametrize("knobs", DRIVERS)
+def test_only_the_missing_bytes_move_and_their_staging_memory_is_reused(gpu_lab, tmp_path, knobs):
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={**knobs, **SLOW_PAUSE, "trace": True}, env=NO_SAVES)
+    trainer, cell = train(lab)
+    pid, before = int(lab.pids()[-1]), lab.cuda.bytes_to_host()
+    for _ in range(2):
+        release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+        assert pid in lab.cuda.processes() and lab.used_mib() > MODEL_MIB
+        release()
+        lab.student.run("cu.free(p)")
+        lab.await_steps()
+    assert 0 < lab.cuda.bytes_to_host() - before < 2 * STUDENT_MIB * MIB
+    calls = lab.cuda.calls(pid)
+    assert 0 < calls.count("cuMemHostRegister_v2") < calls.count("cuMemcpyDtoH_v2")
+    assert lab.cuda.shortages() == 0
+    finish(lab, trainer, cell)
+
+
+@pytest.mark.parametrize("knobs", DRIVERS)
+def test_more_leaves_when_a_request_grows(gpu_lab, tmp_path, knobs):
+    lab = OffloadLab(gpu_lab, tmp_path, knobs=knobs, env=NO_SAVES)
+    trainer, cell = train(lab)
+    sizes = [STUDENT_MIB, 100] if knobs else [STUDENT_MIB, 100, 70]  # the last needs the training's context too
+    lab.student.run(f"blocks = [cu.put(b'mine', mib) for mib in {sizes}]\nfor block in blocks: cu.free(block)")
+    assert lab.cuda.shortages() == 0
+    finish(lab, trainer, cell)
+    assert len(set(lab.pids())) == 1
+
+
+def test_free_blocks_are_not_copied_unless_they_have_been_used_again(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
+    owner = lab.lab.notebook(SPLIT_BLOCK)
+    release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+    assert "offloading GPU memory" in lab.log() and "cannot offload" not in lab.log()
+    release()
+    assert lab.cuda.bytes_to_host() < 25 * MIB  # with the save of the model
+
+    lab.student.run("cu.free(p)")
+    owner.run("second = training.Model(170)\nsecond.step()")
+    lab.borrow()
+    assert owner.text("print(model.check(), second.check())") == "exact exact"
+
+
+def test_a_copy_that_fails_halfway_leaves_every_tensor_intact(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
+    trainer, cell = train(lab)
+    lab.cuda.set(copies_before_error=3, copy_error=304)
+    request = lab.student.c.execute_async(f"cu.free(cu.put(b'mine', {STUDENT_MIB}))")
+    wait_until(lambda: "cannot offload" in lab.log(), "the attempt to fail", details=lab.log)
+    lab.await_steps()
+    lab.cuda.set(copy_error=0)
+    assert lab.student.collect(request).status == "ok"
+    finish(lab, trainer, cell)
+
+    lab.borrow(STUDENT_MIB)
+    away_mib = lab.used_mib()
+    lab.cuda.set(copies_before_error=3, copy_error=304)
+    assert trainer.collect(trainer.c.execute_async("model.view.cpu()")).status == "error"
+    assert lab.used_mib() <= away_mib
+    lab.cuda.set(copy_error=0)
+    assert trainer.text("print(model.check())") == "exact"
+
+
+def test_a_block_of_several_pieces_looks_like_one_allocation(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path)
+    owner = lab.lab.notebook("import torch\nblock = torch.empty(20 << 20, dtype=torch.uint8, device='cuda')")
+    assert owner.text(
+        "base, size = cu.c.c_uint64(), cu.c.c_size_t()\n"
+        "cu.call('cuMemGetAddressRange_v2', cu.c.byref(base), cu.c.byref(size), "
+        "cu.c.c_uint64(block.data_ptr() + (11 << 20)))\n"
+        "print(base.value == block.data_ptr(), size.value >> 20)") == "True 20"
+
+
+@contextlib.contextmanager
+def run_in_notebook(lab, _launcher):
+    trainer = lab.lab.notebook()
+    cell = trainer.c.execute_async(UNTIL_STOPPED + TRAINING)
+    yield lambda: trainer.collect(cell).text
+
+
+@contextlib.contextmanager
+def run_as_script(lab, launcher):
+    daemon = lab.lab.daemon
+    Path(daemon.root, "train.py").write_text(UNTIL_STOPPED + TRAINING)
+    command = [BUILD / "reitos", "--data", daemon.data, "run", "--resume", "--", ML_PYTHON, *launcher]
+    env = {**daemon.env, "REITOS_PYTHON": str(ML_PYTHON)}
+    with subprocess.Popen([*command, "train.py"], cwd=daemon.root, env=env, text=True,
+                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True) as process:
+        try:
+            yield lambda: process.communicate(timeout=DEADLINE)[0]
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGTERM)
+
+
+def run_in_plain_python(folder, launcher, steps):
+    cuda = CudaDouble(folder, computes=True)
+    (folder / "plain.py").write_text(f"def goes_on(rank, steps): return steps < {steps}\n{TRAINING}")
+    env = cuda.environ(OMP_NUM_THREADS="1", GLOO_SOCKET_IFNAME="lo")
+    return subprocess.check_output([ML_PYTHON, *launcher, "plain.py"], cwd=folder, env=env, text=True,
+                                   timeout=scaled(600))
+
+
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize(("kind", "times"), [
+    ("script", 3),
+    *(pytest.param(kind, 50, marks=pytest.mark.extended) for kind in ("notebook", "script", "ranks"))])
+def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu_lab, tmp_path, kind, times):
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={**SLOW_PAUSE, "computes": True})
+    names = ["rank0", "rank1"] if kind == "ranks" else ["rank0"]
+    run = run_in_notebook if kind == "notebook" else run_as_script
+    with run(lab, torchrun() if kind == "ranks" else []) as await_output:
+        lab.await_steps(*names)
+        for _ in range(times):
+            release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+            assert lab.used_mib() > GPU_MIB * 3 // 4
+            release()
+            lab.student.run("cu.free(p)")
+            lab.await_steps(*names)
+        lab.stop()
+        output = await_output()
+    assert lab.log().count("GPU memory has been offloaded") >= times
+    assert all(len(set(lab.pids(name))) == 1 for name in names)
+    steps = int(output.split()[0])
+    assert output == run_in_plain_python(tmp_path / "plain", torchrun() if kind == "ranks" else [], steps)
