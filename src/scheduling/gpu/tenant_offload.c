@@ -245,7 +245,10 @@ bool tenant_prefers_offloading(const struct gpu_tenant *t)
         return false;
     struct checkpoint_estimate driver =
         checkpointer_estimate(t->host->checkpointer, t->loan->tenant.bytes);
-    return estimate_us(t, sum_bytes(t, find_bytes_to_free)) <= driver.out_us + driver.in_us;
+    /* The fixed time is left out. One slow first attempt would otherwise prevent all further ones,
+     * and with them any better estimate. */
+    int64_t copies_us = estimate_us(t, sum_bytes(t, find_bytes_to_free)) - estimate_us(t, 0);
+    return copies_us <= driver.out_us + driver.in_us;
 }
 
 void tenant_publish_backing(struct gpu_tenant *t)

@@ -18,7 +18,6 @@ from waiting import DEADLINE, scaled, wait_until
 MODEL_MIB = 200
 STUDENT_MIB = 60
 NO_SAVES = {"REITOS_STATE_AUTOSAVE": "0"}
-SLOW_PAUSE = {"handover_ms_per_gib": 20000}  # so that a busy host does not make offloading look dearer
 SETUP = f"import torch, training\nmodel = training.Model({MODEL_MIB})\nmodel.step()"
 # It copies almost nothing, so the doubles' counters show what offloading has copied.
 LOOP = "while training.report():\n    model.view[0, :1].cpu()\nprint(model.check())"
@@ -83,7 +82,7 @@ def finish(lab, trainer, cell):
 @pytest.mark.quick_with_broker
 @pytest.mark.parametrize("knobs", DRIVERS)
 def test_only_the_missing_bytes_move_and_their_staging_memory_is_reused(gpu_lab, tmp_path, knobs):
-    lab = OffloadLab(gpu_lab, tmp_path, knobs={**knobs, **SLOW_PAUSE, "trace": True}, env=NO_SAVES)
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={**knobs, "trace": True}, env=NO_SAVES)
     trainer, cell = train(lab)
     pid, before = int(lab.pids()[-1]), lab.cuda.bytes_to_host()
     for _ in range(2):
@@ -189,7 +188,7 @@ def run_in_plain_python(folder, launcher, steps):
     ("script", 3),
     *(pytest.param(kind, 50, marks=pytest.mark.extended) for kind in ("notebook", "script", "ranks"))])
 def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu_lab, tmp_path, kind, times):
-    lab = OffloadLab(gpu_lab, tmp_path, knobs={**SLOW_PAUSE, "computes": True})
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={"computes": True})
     names = ["rank0", "rank1"] if kind == "ranks" else ["rank0"]
     run = run_in_notebook if kind == "notebook" else run_as_script
     with run(lab, torchrun() if kind == "ranks" else []) as await_output:
