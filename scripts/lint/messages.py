@@ -216,7 +216,7 @@ def check_wordings(entry: Entry) -> Iterator[str]:
         if term := re.search(r"\$[a-z]+", text):
             yield f"{entry.code}: there is no term {term[0]}"
         if "REITOS_CONTINUE" in text and entry.code not in MAY_NAME_WORDS and entry.shown_by != ["retired"]:
-            yield f"{entry.code}: offer --apply, --as-saved or a command, and name REITOS_CONTINUE in the remedy"
+            yield f"{entry.code}: offer --apply, --as-saved or a command instead of REITOS_CONTINUE"
 
 
 def check_entries(entries: list[Entry]) -> Iterator[str]:

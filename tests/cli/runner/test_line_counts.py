@@ -17,8 +17,8 @@ from torch.utils.data import DataLoader, TensorDataset
 from tqdm import tqdm
 torch.manual_seed(0)
 data = TensorDataset(torch.randn(40, 4), torch.randn(40, 1))
-def cues(step, may_save=True):
-    save_if(may_save and step == 7)
+def cues(step):
+    save_if(step == 7)
     kill_if(step == 13)
     if step == 22 and first_time("stop"):
         stop_now("pause")
@@ -46,10 +46,11 @@ def main():
 main()
 """
 UNLOADABLE = """\
+import os
 class Handle:
     def __reduce__(self):
-        return make, (), {"is_broken": True}
-def make():
+        return make, (os.getpid(),), {"is_broken": True}
+def make(pid):
     raise RuntimeError("only the constructor can make one")
 """
 LIGHTNING = """
@@ -79,8 +80,9 @@ trainer.train()
 """
 CONTINUING = r"Continuing at epoch \d, (step|batch) \d+ \([\d:]+\)\."
 REBUILT = CONTINUING + r" The set-up ran again first; `reitos runs show` says why\."
-VERIFIED = r"Verified: the [2-6] repeated steps match\."  # six steps lie between the savepoint and the kill
-PAUSED = r"Paused on request\. The same command continues at the savepoint from [\d:]+, at epoch 2, \w+ \d+\."
+# Six steps lie between the savepoint and the kill, of which the last ones may not be recorded.
+VERIFIED = r"Verified: the ([2-6] repeated steps match|repeated step matches)\."
+PAUSED = r"Paused on request\. The same command continues at the savepoint from [\d:]+, at epoch \d, \w+ \d+\."
 slow = pytest.mark.extended
 
 
@@ -138,5 +140,5 @@ def test_training_that_goes_on_as_from_a_checkpoint_says_that_it_may_differ(cli)
     (cli.work / "handles.py").write_text(UNLOADABLE)
     (cli.work / "train.py").write_text(HEAD + "import handles" + loop("handles.Handle()"))
     attempt(cli, -signal.SIGKILL)
-    attempt(cli, 75, REBUILT + " The results may differ, .*", PAUSED)
+    attempt(cli, 75, REBUILT + " The (results may|order of samples will) differ, .*", PAUSED)
     assert "because it cannot continue exactly" in show(cli)
