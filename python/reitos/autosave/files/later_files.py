@@ -82,6 +82,7 @@ class LaterFiles:
         self._announce = announce
         self.gaps = Gaps()
         self.is_paused = False
+        self._has_continued = False  # and has not started again, which may give other results
         self._reported: set[tuple[str | None, str]] = set()  # message codes, with the folders that they named
         self._undone: dict[str, tuple[str, Node]] = {}  # path -> the kept name of what the undo has set aside
         self._expendable: dict[int, Expendable] = collections.defaultdict(Expendable)  # by device
@@ -106,6 +107,7 @@ class LaterFiles:
 
     def after_undo(self, kept_names: dict[str, str]) -> None:
         """Notes which of the files that the undo has set aside an interrupted attempt wrote."""
+        self._has_continued = True
         for path, kept in kept_names.items():
             node = node_at(kept)
             if node is not None and node.kind == FILE and self.gaps.is_repeated(node):
@@ -249,7 +251,7 @@ class LaterFiles:
     def _report_kept(self, path: str, kept: str, is_repeated: bool) -> None:
         if self.is_paused:
             text = message("paused-file-kept", path=shown(path), kept=shown(kept))
-        elif is_repeated:
+        elif is_repeated and self._has_continued:
             text = message("repeated-file-kept", path=shown(path), kept=shown(kept))
         else:
             text = message("later-file-kept", path=shown(path), kept=shown(kept))
