@@ -40,7 +40,7 @@ static void update_decision(struct lease *lease)
     d->crowded = loan_status(loan)->crowded;
     d->share_limit = loan_status(loan)->share_limit;
     d->least_share = loan_status(loan)->least_share;
-    d->keep_share = lease_occupied(lease) ? loan_status(loan)->keep_share : 0;
+    d->keep_share = loan_status(loan)->keep_share;
     d->bytes_limit = (int64_t)loan_status(loan)->bytes_limit;
     d->contended = lease_occupied(lease) && residency_contended(b->lend, loan);
     d->release = loan_idle_devices(loan) && d->contended ? loan_status(loan)->wanted_us : 0;

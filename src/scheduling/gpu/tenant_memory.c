@@ -94,8 +94,7 @@ static uint64_t context_bytes(const struct gate_process *p)
 /* Returns what the driver lists for the process on all GPUs, or 0, as in most containers. */
 static uint64_t read_listed_bytes(struct gpu_host *host, pid_t pid)
 {
-    struct err e = {0};
-    if (!host->nvml && nvml_open(NULL, &host->nvml, &e) < 0)
+    if (!host->nvml && nvml_open(NULL, &host->nvml, NULL) < 0)
         return 0; /* the nominal size applies */
     uint64_t bytes = 0;
     size_t count = nvml_refresh(host->nvml, true);

@@ -104,18 +104,14 @@ bool residues_allow_pause(const struct sched *s, const struct cell *c)
     return true;
 }
 
-/* Returns whether the kernel has a cell that runs on the device, or that is to return to it. */
-static bool has_run_on(const struct kernel *k, uint64_t device)
-{
-    return k->cell && k->devices & device && (k->cell->state != CELL_WAITS || k->absence.active);
-}
-
+/* A run counts while it is paused or suspended too, because it is to return to the device. */
 static bool is_closed(const struct sched *s, const struct kernel *newcomer, uint64_t device)
 {
     uint32_t added = newcomer->tenant.context, contexts = 0, largest = 0;
     for (uint32_t i = 0; i < s->kernels.n; i++) {
         const struct kernel *k = s->kernels.items[i];
-        bool runs = has_run_on(k, device);
+        bool runs =
+            k->cell && k->devices & device && (k->cell->state != CELL_WAITS || k->absence.active);
         uint32_t own = 0;
         if (residues_cannot_leave(k) && (runs || k->left & device))
             own = k->tenant.context;
@@ -125,7 +121,7 @@ static bool is_closed(const struct sched *s, const struct kernel *newcomer, uint
         if (runs && k->tenant.context && !newcomer->devices) /* its own is only a guess so far */
             added = MIN(added, k->tenant.context);
     }
-    return largest && largest + contexts + added > SCHED_WHOLE;
+    return largest + contexts + added > SCHED_WHOLE;
 }
 
 uint64_t residues_closed_devices(const struct sched *s, const struct cell *c)
