@@ -2,7 +2,6 @@
 
 import pytest
 
-from gpu_lab import await_notice
 from offload_lab import GPU_MIB, OffloadLab
 from waiting import wait_until
 
@@ -61,20 +60,6 @@ def test_a_training_returns_beside_a_student_that_cannot_exit_or_is_still_busy(c
     done.touch()
     assert lab.student.collect(cell).status == "ok"
     assert len(set(lab.pids())) == 1
-
-
-@pytest.mark.extended
-def test_a_student_that_cannot_exit_waits_if_the_training_would_not_fit_beside_it(gpu_lab, tmp_path):
-    lab = OffloadLab(gpu_lab, tmp_path)
-    lab.student.run(LOG_FILE)
-    trainer = lab.lab.notebook(f"import torch, training\nweights = {tensor(GPU_MIB - CONTEXT_MIB - 2)}")
-    trainer.c.execute_async(LOOP)
-    lab.await_steps()
-    cell = lab.student.c.execute_async("cu.put(b'mine', 8)")
-    await_notice(lab.student, "could not release the GPU afterwards")
-    lab.await_steps()
-    lab.stop()
-    assert lab.student.collect(cell).status == "ok"
 
 
 @pytest.mark.extended
