@@ -168,7 +168,8 @@ class Idle:
         exist."""
         kept = [message("awake-kept")] if ambient.kept else []
         return [*kept, *self.gaps.unsaved(), *self.gaps.changed_code(), *self.check.failures(),
-                *(() if ignores_doubts else self.gaps.doubts()), *self.activity.losses(), *self.activity.peers()]
+                *(() if ignores_doubts else self.gaps.doubts()), *self.activity.losses(),
+                *self.activity.peers()]
 
 
 def changed_code(imports):
