@@ -144,6 +144,8 @@ static bool is_in_the_way(struct world *w, const struct tenant *t)
 static void check_overtaking(struct world *w, const struct tenant *t)
 {
     const struct tenant *run = NULL;
+    if (t->is_paused || t->restoring)
+        return;
     for (const struct tenant *other = w->tenants; other < w->tenants + w->count; other++) {
         if (other == t || other->phase == THINKING || other->phase == DONE)
             continue;
@@ -170,8 +172,7 @@ static void on_action(void *arg, const struct sched_action *a)
         stop_waiting(w, t);
         t->home = a->devices;
         t->reserved = sched_share(w->sched, a->cell);
-        if (a->act == SCHED_START && !t->restoring)
-            check_overtaking(w, t);
+        check_overtaking(w, t);
         t->phase = GRANTED;
         t->is_paused = false;
         t->step_at = w->now;
