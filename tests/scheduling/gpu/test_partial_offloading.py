@@ -193,9 +193,14 @@ def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu
     run = run_in_notebook if kind == "notebook" else run_as_script
     with run(lab, torchrun() if kind == "ranks" else []) as await_output:
         lab.await_steps(*names)
-        for _ in range(times):
+        partial = whole = 0
+        while partial < times:
             release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
-            assert lab.used_mib() > GPU_MIB * 3 // 4
+            if lab.used_mib() > GPU_MIB * 3 // 4:
+                partial += 1
+            else:  # a rank that waits for memory cannot reach a boundary, so the driver pauses the job
+                whole += 1
+                assert "a rank needs the GPU" in lab.log() and whole < times
             release()
             lab.student.run("cu.free(p)")
             lab.await_steps(*names)
