@@ -398,6 +398,16 @@ bool tenant_widen_margin(struct gpu_tenant *t)
     return true;
 }
 
+static uint32_t resident_share(const struct gpu_tenant *t)
+{
+    uint64_t bytes = 0;
+    foreach_process(p, t)
+    {
+        bytes += is_resident(p) ? p->granted_bytes + context_bytes(p) : 0;
+    }
+    return share_of(t, bytes);
+}
+
 static void refuse_growth(struct gpu_tenant *t)
 {
     static const char text[] =
@@ -424,7 +434,14 @@ static bool enlarge_lease(struct gpu_tenant *t, uint32_t share)
     if (share <= s->share)
         return true;
     if (!s->resizing) {
-        refuse_growth(t);
+        /* What it has freed may be all that keeps a paused run from returning and stepping aside.
+         * So it gives that back first, and then asks again. */
+        reclaim_credit(t, INT64_MAX);
+        uint32_t used = MAX(resident_share(t), s->least_share);
+        if (t->elastic && used && used < s->share)
+            residency_resize(t->host->lend, t->loan, used);
+        else
+            refuse_growth(t);
         return false;
     }
     /* Without its broker, a running cell continues for as long as the driver has memory. It must
@@ -495,18 +512,14 @@ static void start_trim(struct gpu_tenant *t, int64_t now)
 
 static void shrink_idle_share(struct gpu_tenant *t)
 {
-    uint64_t left = loan_idle_devices(t->loan), bytes = 0;
+    uint64_t left = loan_idle_devices(t->loan);
     if (left && tenant_is_offloaded(t)) {
         residency_shrink_idle(t->host->lend, t->loan, MAX(tenant_kept_share(t), 1));
         return;
     }
     if (!left || left != tenant_bound_devices(t) || left & (left - 1))
         return;
-    foreach_process(p, t)
-    {
-        bytes += is_resident(p) ? p->granted_bytes + context_bytes(p) : 0;
-    }
-    residency_shrink_idle(t->host->lend, t->loan, share_of(t, bytes));
+    residency_shrink_idle(t->host->lend, t->loan, resident_share(t));
 }
 
 static void return_unused_share(struct gpu_tenant *t, int64_t now)

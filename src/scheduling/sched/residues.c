@@ -28,9 +28,7 @@ bool residues_is_paused(const struct kernel *k)
 uint32_t residues_of_paused(struct node *n, uint64_t device, const struct kernel *except)
 {
     uint32_t sum = 0;
-    list_foreach(it, &n->residents)
-    {
-        const struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(const struct kernel, k, &n->residents, resident) {
         if (k != except && k->left & device && residues_is_paused(k))
             sum += MIN(k->tenant.residue, k->left_share);
     }
@@ -39,9 +37,7 @@ uint32_t residues_of_paused(struct node *n, uint64_t device, const struct kernel
 
 bool residues_can_return(struct node *n, uint64_t device, uint32_t held)
 {
-    list_foreach(it, &n->residents)
-    {
-        const struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(const struct kernel, k, &n->residents, resident) {
         if (k->left & device && residues_is_paused(k) &&
             k->cell->need.share + held + residues_of_paused(n, device, k) > SCHED_WHOLE)
             return false;
@@ -54,9 +50,7 @@ static uint32_t sum_running(const struct sched *s, struct node *n, uint64_t devi
                             const struct cell *except)
 {
     uint32_t sum = 0;
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, c, &n->cells, on_node) {
         if (c != except && c->devices & device)
             sum += kernel_of(s, c)->tenant.residue;
     }
@@ -77,9 +71,7 @@ static bool paused_cells_fit(const struct sched *s, const struct cell *c, struct
 {
     uint32_t running = sum_running(s, n, device, NULL);
     uint32_t all = running + residues_of_paused(n, device, NULL);
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *other = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, other, &n->cells, on_node) {
         uint32_t own = kernel_of(s, other)->tenant.residue;
         if (other != c && other->devices & device && other->state == CELL_PAUSING && own &&
             cell_wanted_share(other) + all - own > SCHED_WHOLE)

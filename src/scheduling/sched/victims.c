@@ -184,15 +184,11 @@ static int64_t context_excess(const struct sched *s, int64_t now, const struct c
                               struct node *n, uint64_t device)
 {
     int64_t sum = cell_wanted_share(requester);
-    list_foreach(it, &n->residents)
-    {
-        const struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(const struct kernel, k, &n->residents, resident) {
         if (k->left & device && k->cell != requester)
             sum += idle_context(s, k);
     }
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, c, &n->cells, on_node) {
         const struct sched_tenant *t = &kernel_of(s, c)->tenant;
         if (!(c->devices & device) || c == requester)
             continue;
@@ -209,9 +205,7 @@ static void list_idle(struct sched *s, int64_t now, const struct cell *requester
 {
     int64_t excess = context_excess(s, now, requester, n, device);
     uint32_t seniority = 0;
-    list_foreach(it, &n->residents)
-    {
-        struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(struct kernel, k, &n->residents, resident) {
         struct victim rest = {.kernel = k, .seniority = seniority++}, movable = rest;
         if (!(k->left & device) || !is_available(s, requester, k))
             continue;
@@ -261,9 +255,7 @@ bool victims_choose(struct sched *s, int64_t now, const struct cell *requester, 
     if (!missing)
         return true;
     list_idle(s, now, requester, n, 1ULL << device, ret);
-    list_foreach(it, &n->cells)
-    {
-        struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(struct cell, c, &n->cells, on_node) {
         if (c->devices >> device & 1 && is_available(s, requester, kernel_of(s, c)))
             list_running(s, now, requester, c, ret);
     }
