@@ -29,6 +29,7 @@
 struct kernel_gpu {
     bool requested;       /* a process has asked the gate for a GPU */
     bool relocating;      /* a restart on another GPU was attempted for the next cell */
+    bool was_evicted;     /* it has been asked to leave its GPU since the last cell started */
     int64_t last_cell_us; /* monotonic; when the last cell started */
     int64_t withdraw_us;  /* monotonic; no cell withdraws an eviction before this */
     struct loop_timer *probe_timer;
@@ -113,6 +114,7 @@ static void evict_kernel(void *arg)
         log_info("a kernel is asked to leave its GPU", "kernel", k->id, NULL);
         k->host->gpus->crowded_until_us = sys.mono_us() + CROWDED_US;
         kernel_lease_yield(k);
+        k->gpu_use->was_evicted = true;
         kernel_renew(k);
     }
 }
@@ -226,6 +228,21 @@ static void show_wait(void *arg, const char *text)
     kernel_show(k, cell, MSG_GPU_WAIT, text, same_cell);
 }
 
+static const char *describe_delay(void *arg)
+{
+    struct kernel *k = arg;
+    if (execq_running(k->queue) || !execq_next_cell(k->queue))
+        return NULL;
+    bool restarts =
+        kernel_renews(k) || k->state == KSTATE_LAUNCHING || k->state == KSTATE_CONNECTING;
+    if (restarts && (k->gpu_use->was_evicted || k->gpu_use->relocating))
+        return "Restarting the kernel, because others needed its GPU. The cell starts when its "
+               "libraries are imported and its variables restored.";
+    if (admission_state(k->admission) == ADMISSION_RELEASING_GPU)
+        return "Waiting until the kernel has released its GPU memory for others.";
+    return NULL;
+}
+
 static const char *usage_path(void *arg)
 {
     return shimc_notebook(((struct kernel *)arg)->annotation);
@@ -281,7 +298,9 @@ void kernel_gpu_cell_started(struct kernel *k)
     jmsg_unref(k->last_cell);
     k->last_cell = jmsg_ref(execq_running(k->queue));
     k->gpu_use->last_cell_us = sys.mono_us();
-    k->gpu_use->relocating = k->is_probed = false;
+    k->gpu_use->relocating = k->gpu_use->was_evicted = k->is_probed = false;
+    if (k->gpu.waiting_us)
+        gpu_tenant_wake(&k->gpu); /* its delay is over */
     k->loan.user = json_get_str(k->spec, "user", ""); /* queries report its limits */
     autofree char *notice = STEAL(k->gpu_use->notice);
     if (!notice && k->loan.blocked)
@@ -310,6 +329,7 @@ void kernel_gpu_init(struct kernel *k)
                                               .warn = warn_in_last_cell,
                                               .killed = record_kill_reason,
                                               .show_wait = show_wait,
+                                              .describe_delay = describe_delay,
                                               .usage_path = usage_path,
                                               .usage_cell = usage_cell,
                                               .notify = show_notice,

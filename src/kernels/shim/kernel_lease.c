@@ -12,7 +12,6 @@
 #include "base/messages.h"
 #include "lease/residency.h"
 #include "shim/kernel_own.h"
-#include "shim/supervisor.h"
 
 #define TELL_MS 300 /* who waits for less is not told */
 #define TELL_AGAIN_MS 1000
@@ -234,14 +233,16 @@ static void on_loan(void *arg, enum loan_event what)
 /* For `reitos usage`. */
 static void note_use(struct kernel *k, struct loan_usage usage)
 {
-    gpu_tenant_log_usage(&k->gpu, &usage, k->execution_count,
-                         usage.implicit ? usage.held_us : k->lease->run_us);
+    if (usage.granted_us)
+        gpu_tenant_log_usage(&k->gpu, &usage, k->execution_count,
+                             usage.implicit ? usage.held_us : k->lease->run_us);
+    else
+        gpu_tenant_log_usage(&k->gpu, &usage, 0, 0); /* an abandoned wait */
 }
 
 static void give_back(struct kernel *k)
 {
-    int had = loan_state(&k->loan) && loan_status(&k->loan)->granted_us;
-    bool waited = loan_state(&k->loan) && !had;
+    bool has_asked = loan_state(&k->loan) != LOAN_NONE;
     k->lease->background_timer = loop_timer_stop(k->lease->background_timer);
     unpin(k);
     halt(k, 0);
@@ -253,10 +254,8 @@ static void give_back(struct kernel *k)
     kernel_footprint_lease(k);
     if (k->pid != loan_pid(&k->loan)) /* a hold ends with its process */
         k->loan.hold_until_us = 0;
-    if (had)
+    if (has_asked)
         note_use(k, loan_usage(&k->loan));
-    if (waited)
-        supervisor_log_wait(&k->gpu);
 }
 
 void kernel_lease_release(struct kernel *k)

@@ -647,8 +647,11 @@ void kernel_stay(struct kernel *k)
 
 void kernel_wake(struct kernel *k)
 {
-    if (k->state == KSTATE_ASLEEP && !kernel_left(k) && kernel_wanted(k) && !kernel_waits_asleep(k))
+    if (k->state == KSTATE_ASLEEP && !kernel_left(k) && kernel_wanted(k) &&
+        !kernel_waits_asleep(k)) {
         kernel_launch(k);
+        gpu_tenant_wake(&k->gpu); /* shows the restart after an eviction */
+    }
 }
 
 /* A client's own request to end it, or to begin anew. */

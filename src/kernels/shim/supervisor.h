@@ -34,7 +34,6 @@ struct supervisor *supervisor_new(const struct kernel_host *host, struct list *k
 void supervisor_free(struct supervisor *s);           /* before lend_free() */
 void supervisor_kernel_changed(struct supervisor *s); /* also when it has gone */
 void supervisor_poll_leases(struct supervisor *s);    /* cheap; call it in each loop iteration */
-void supervisor_log_wait(const struct gpu_tenant *t); /* its request ended without a grant */
 
 /* The rest is for the supervisor's own files. */
 

@@ -1,4 +1,4 @@
-/* Reports running leases and abandoned waits to `reitos usage`. */
+/* Reports running leases to `reitos usage`. */
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -8,34 +8,6 @@
 #include "shim/supervisor.h"
 
 #define USAGE_INTERVAL_US SCHED_SECOND
-
-static struct usage_entry describe_lease(const struct gpu_tenant *t)
-{
-    struct loan_usage u = loan_usage(t->loan);
-    return (struct usage_entry){
-        .user = *t->loan->user ? t->loan->user : NULL,
-        .kernel = t->loan->kernel,
-        .path = t->ops->usage_path(t->loan->arg),
-        .waited = (double)((u.granted_us ? u.granted_us : sys.mono_us()) - u.asked_us) / 1e6,
-        .held = (double)u.held_us / 1e6,
-        .paused = (double)u.paused_us / 1e6,
-        .run = (double)u.held_us / 1e6,
-        .devices = u.need.devices,
-        .share = u.need.share,
-        .cores = u.need.cores,
-        .memory = u.need.memory,
-        .simulated = lend_simulates(t->host->lend),
-        .joules = u.joules,
-        .measured = u.measured};
-}
-
-void supervisor_log_wait(const struct gpu_tenant *t)
-{
-    struct err e = {0};
-    struct usage_entry entry = describe_lease(t);
-    if (usage_add(t->host->data, &entry, &e) < 0)
-        log_warn("cannot write the usage log", "kernel", entry.kernel, "reason", e.msg, NULL);
-}
 
 bool supervisor_publish_usage(struct supervisor *s)
 {
@@ -48,7 +20,8 @@ bool supervisor_publish_usage(struct supervisor *s)
         if (!loan_state(t->loan))
             continue;
         entries = xrealloc(entries, (count + 1) * sizeof *entries);
-        entries[count++] = describe_lease(t);
+        struct loan_usage usage = loan_usage(t->loan);
+        entries[count++] = gpu_tenant_usage_entry(t, &usage);
     }
     if (count ? sys.mono_us() < s->usage_us : !s->has_usage)
         return count > 0;

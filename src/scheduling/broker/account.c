@@ -47,7 +47,7 @@ void account_log_usage(struct broker *b, struct account *account, struct usage_e
     entry.simulated = lend_simulates(b->lend);
     account->totals.gpu_seconds += usage_device_seconds(&entry);
     account->totals.unleased_seconds += entry.unleased ? entry.held * entry.devices : 0;
-    account->totals.wait_seconds += entry.waited;
+    account->totals.wait_seconds += usage_waited_seconds(&entry);
     account->totals.joules += entry.joules;
     if (usage_add_public(b->data, &entry, &e) < 0)
         log_warn("cannot write the usage log", "user", account->name, "reason", e.msg, NULL);

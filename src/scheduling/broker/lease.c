@@ -61,7 +61,8 @@ static void audit_vacated(struct lease *lease, uint64_t devices)
     lease->vacating = 0;
 }
 
-/* Times come from the broker's clock. The client only says which part of them a cell ran. */
+/* Times come from the broker's clock. The client only says which part of them a cell ran, and how
+ * long it was delayed outside the queue, for which nobody is charged. */
 static void log_usage(struct lease *lease, const struct loan_usage *ended)
 {
     const struct lease_report *r = &lease->report;
@@ -69,20 +70,10 @@ static void log_usage(struct lease *lease, const struct loan_usage *ended)
     int64_t run_us =
         described && !ended->implicit && r->run_us < ended->held_us ? r->run_us : ended->held_us;
     lease->account->totals.leases++;
-    account_log_usage(
-        lease->broker, lease->account,
-        (struct usage_entry){.kernel = r->kernel,
-                             .count = described ? r->cell : 0,
-                             .waited = (double)(ended->granted_us - ended->asked_us) / 1e6,
-                             .held = (double)ended->held_us / 1e6,
-                             .paused = (double)ended->paused_us / 1e6,
-                             .run = (double)run_us / 1e6,
-                             .devices = ended->need.devices,
-                             .share = ended->need.share,
-                             .cores = ended->need.cores,
-                             .memory = ended->need.memory,
-                             .joules = ended->joules,
-                             .measured = ended->measured});
+    struct usage_entry entry = loan_usage_entry(&lease->loan, ended);
+    entry.run = (double)run_us / 1e6;
+    entry.count = described ? r->cell : 0;
+    account_log_usage(lease->broker, lease->account, entry);
 }
 
 /* `left`: the devices on which its processes stay. */
@@ -263,6 +254,7 @@ static void describe_tenant(struct lease *lease)
         .home = (uint64_t)r->home & lease->broker->devices,
         .restore_us = r->restore_us,
         .allocated = (uint64_t)r->allocated,
+        .offloaded_bytes = (uint64_t)r->offloaded_bytes,
         .bytes = (uint64_t)r->bytes};
     lease->loan.never_stopped = r->never_stopped;
     residency_describe(lease->broker->lend, &lease->loan, &tenant);
@@ -345,6 +337,7 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
     else if (!loan_state(loan) && !lease->denial &&
              (r->state == LOAN_WAITS || r->state == LOAN_STOPPED))
         submit_request(lease);
+    loan->delayed_us = r->delayed_us; /* last, because an ended request is logged with its own */
 }
 
 static struct lease *find_or_create_lease(struct broker_client *client, const char *kernel)

@@ -25,7 +25,7 @@ static const struct {
      offsetof(struct account_totals, gpu_seconds)},
     {"unleased_gpu_seconds_total", "GPU time used without a lease.",
      offsetof(struct account_totals, unleased_seconds)},
-    {"wait_seconds_total", "Time in the queue, including current and cancelled waits.",
+    {"wait_seconds_total", "Time spent waiting or paused, including current and cancelled waits.",
      offsetof(struct account_totals, wait_seconds)},
     {"energy_joules_total", "Energy of finished leases.", offsetof(struct account_totals, joules)},
     {"revocations_total", "Holders that missed the deadline.",

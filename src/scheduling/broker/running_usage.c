@@ -8,20 +8,9 @@
 static struct usage_entry describe_lease(const struct lease *lease)
 {
     struct loan_usage u = loan_usage(&lease->loan);
-    int64_t waited_us = (u.granted_us ? u.granted_us : sys.mono_us()) - u.asked_us;
-    return (struct usage_entry){.user = lease->account->name,
-                                .kernel = lease->report.kernel,
-                                .waited = (double)waited_us / 1e6,
-                                .held = (double)u.held_us / 1e6,
-                                .paused = (double)u.paused_us / 1e6,
-                                .run = (double)u.held_us / 1e6,
-                                .devices = u.need.devices,
-                                .share = u.need.share,
-                                .cores = u.need.cores,
-                                .memory = u.need.memory,
-                                .simulated = lend_simulates(lease->broker->lend),
-                                .joules = u.joules,
-                                .measured = u.measured};
+    struct usage_entry entry = loan_usage_entry(&lease->loan, &u);
+    entry.simulated = lend_simulates(lease->broker->lend);
+    return entry;
 }
 
 struct account_totals running_usage_totals(struct broker *b, const struct account *account)
@@ -34,7 +23,7 @@ struct account_totals running_usage_totals(struct broker *b, const struct accoun
             continue;
         struct usage_entry entry = describe_lease(lease);
         totals.gpu_seconds += usage_device_seconds(&entry);
-        totals.wait_seconds += entry.waited;
+        totals.wait_seconds += usage_waited_seconds(&entry);
     }
     return totals;
 }

@@ -52,6 +52,8 @@ static char *entry_text(const struct usage_entry *u, const char *end)
         json_object_set_new(o, "memory", json_integer(u->memory));
     if (u->paused >= PAUSED_MIN_S)
         json_object_set_new(o, "paused", json_real(u->paused));
+    if (u->delayed >= PAUSED_MIN_S)
+        json_object_set_new(o, "delayed", json_real(u->delayed));
     if (u->unleased)
         json_object_set_new(o, "unleased", json_true());
     if (u->cell)
@@ -172,10 +174,15 @@ double usage_device_seconds(const struct usage_entry *u)
     return charged_devices(u) * u->held;
 }
 
+double usage_waited_seconds(const struct usage_entry *u)
+{
+    return u->waited + u->paused + u->delayed;
+}
+
 static void add_to(struct usage_row *row, const struct usage_entry *u, double joules, double grams)
 {
     row->cells += u->count > 0 && !u->is_footprint;
-    row->waited += u->waited;
+    row->waited += usage_waited_seconds(u);
     row->run += u->run;
     row->devices += usage_device_seconds(u);
     row->whole_devices += u->devices * u->held;
@@ -296,7 +303,8 @@ bool usage_parse(const json_t *o, struct usage_entry *ret)
     if (u.end_us < 0 || !get(o, "waited", age, &u.waited) || !get(o, "held", age, &u.held) ||
         !get(o, "run", age, &u.run) || !get(o, "joules", JOULES_MAX, &u.joules) ||
         !get(o, "measured", JOULES_MAX, &u.measured) || !get(o, "devices", COUNT_MAX, &devices) ||
-        !get(o, "cores", COUNT_MAX, &cores) || !get(o, "paused", age, &u.paused))
+        !get(o, "cores", COUNT_MAX, &cores) || !get(o, "paused", age, &u.paused) ||
+        !get(o, "delayed", age, &u.delayed))
         return false;
     u.devices = (uint32_t)devices;
     u.cores = (uint32_t)cores;

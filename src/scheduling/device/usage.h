@@ -31,7 +31,10 @@ struct usage_entry {
     double waited;      /* seconds in the queue for devices */
     double held;        /* seconds for which it had the devices and cores */
     double paused;      /* further seconds after the grant, in which others had them */
-    double run;         /* of them: the cell's code ran */
+    /* Seconds of waiting outside the queue: for more memory, a copy, or the restart after an
+     * eviction. They may lie before the request, or within `held`. */
+    double delayed;
+    double run; /* of `held`: the cell's code ran */
     uint32_t devices, cores;
     bool simulated;          /* the devices are */
     double joules, measured; /* drawn in all; of these, by counters and not by the model */
@@ -46,6 +49,8 @@ struct usage_entry {
 
 /* Device-seconds that an entry is charged: tenants that share a device split its time. */
 double usage_device_seconds(const struct usage_entry *u);
+/* Seconds that an entry has waited for any reason: in the queue, paused, or delayed. */
+double usage_waited_seconds(const struct usage_entry *u);
 
 /* Who runs this process: JupyterHub's name for them, else the system's. */
 const char *usage_user(void);

@@ -27,12 +27,12 @@ static bool is_run_job(const struct gpu_tenant *tenant)
 
 void job_release(struct gpu_job *job)
 {
-    bool granted = loan_state(&job->loan) && loan_status(&job->loan)->granted_us;
+    bool has_asked = loan_state(&job->loan) != LOAN_NONE;
     gpu_tenant_revoke(&job->tenant);
     suspender_finish(&job->suspender);
     lend_end(job->tenant.host->lend, &job->loan);
     struct loan_usage usage = loan_usage(&job->loan);
-    if (granted)
+    if (has_asked)
         gpu_tenant_log_usage(&job->tenant, &usage, 0, usage.held_us);
 }
 

@@ -116,10 +116,12 @@ static void publish_residency(struct gpu_tenant *t)
             continue;
         pids[count++] = p->pid;
         tenant.bytes += tenant_process_bytes(p);
+        tenant.offloaded_bytes += p->page->offloaded;
     }
     tenant.allocated = gpu_tenant_allocated(t);
     if (tenant.allocated > tenant.bytes)
         tenant.allocated = tenant.bytes;
+    tenant.offloaded_bytes = MIN(tenant.offloaded_bytes, tenant.allocated);
     tenant.is_offloaded = tenant_is_offloaded(t);
     tenant.kept_share = tenant_kept_share(t);
     tenant.can_checkpoint = gpu_tenant_can_checkpoint(t);
@@ -385,50 +387,72 @@ static void end_unused_lease(struct gpu_tenant *t, int64_t now)
         t->ops->release(loan->arg);
 }
 
+/* The lease measures the time in the queue and in a pause. This adds all other waiting. */
+static void count_delay(struct gpu_tenant *t, bool is_waiting, int64_t now)
+{
+    enum loan_state state = loan_state(t->loan);
+    if (t->delay_us)
+        t->loan->delayed_us += now - t->delay_us;
+    t->delay_us = is_waiting && state != LOAN_WAITS && state != LOAN_STOPPED ? now : 0;
+}
+
+/* Returns what a blocked process waits for, or NULL. The caller frees it. */
+static char *describe_wait(struct gpu_tenant *t, int64_t now)
+{
+    if (!loan_state(t->loan))
+        return NULL;
+    lend_look(t->host->lend);
+    char *text = residency_describe_wait(t->host->lend, t->loan);
+    if (!text && now < t->restore_us)
+        return xstrdup("Waiting for GPU memory that a program outside the queue uses; see "
+                       "reitos devices.");
+    return text;
+}
+
 static void report_wait(struct gpu_tenant *t, int64_t now)
 {
-    if (!gpu_tenant_waits(t)) {
+    const char *delay = t->ops->describe_delay ? t->ops->describe_delay(t->loan->arg) : NULL;
+    bool is_waiting = delay || (gpu_tenant_waits(t) && find_process(t, is_blocked));
+    count_delay(t, is_waiting, now);
+    if (!delay && !gpu_tenant_waits(t)) {
         if (t->waiting_us)
             t->ops->show_wait(t->loan->arg, NULL);
         t->waiting_us = 0;
     } else if (!t->waiting_us) {
         t->waiting_us = now;
-    } else if (now - t->waiting_us > SHOW_WAIT_US && loan_state(t->loan)) {
-        lend_look(t->host->lend);
-        autofree char *text = residency_describe_wait(t->host->lend, t->loan);
-        if (!text && now < t->restore_us)
-            text = xstrdup("Waiting for GPU memory that a program outside the queue uses; see "
-                           "reitos devices.");
-        if (text && find_process(t, is_blocked))
+    } else if (now - t->waiting_us > SHOW_WAIT_US) {
+        autofree char *text = describe_wait(t, now);
+        autofree char *both = delay && text ? xasprintf("%s\n%s", delay, text) : NULL;
+        if (delay)
+            t->ops->show_wait(t->loan->arg, both ? both : delay);
+        else if (text && is_waiting)
             t->ops->show_wait(t->loan->arg, text);
     }
 }
 
 /* ---- accounting ---- */
 
+struct usage_entry gpu_tenant_usage_entry(const struct gpu_tenant *t,
+                                          const struct loan_usage *usage)
+{
+    struct usage_entry entry = loan_usage_entry(t->loan, usage);
+    entry.path = t->ops->usage_path(t->loan->arg);
+    entry.simulated = lend_simulates(t->host->lend);
+    return entry;
+}
+
 void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan_usage *ended, int64_t cell,
                           int64_t run_us)
 {
     struct err e = {0};
-    struct usage_entry entry = {.kernel = t->loan->kernel,
-                                .user = *t->loan->user ? t->loan->user : NULL,
-                                .path = t->ops->usage_path(t->loan->arg),
-                                .count = cell,
-                                .waited = (double)(ended->granted_us - ended->asked_us) / 1e6,
-                                .held = (double)ended->held_us / 1e6,
-                                .paused = (double)ended->paused_us / 1e6,
-                                .run = (double)run_us / 1e6,
-                                .devices = ended->need.devices,
-                                .cores = ended->need.cores,
-                                .share = ended->need.share,
-                                .memory = ended->need.memory,
-                                .simulated = lend_simulates(t->host->lend),
-                                .joules = ended->joules,
-                                .measured = ended->measured};
+    struct usage_entry entry = gpu_tenant_usage_entry(t, ended);
+    entry.count = cell;
+    entry.run = (double)run_us / 1e6;
     if (cell && t->ops->usage_cell)
         entry.cell = t->ops->usage_cell(t->loan->arg);
     if (ended->granted_us)
         lend_note_cell(t->host->lend, t->loan, cell, run_us);
+    t->loan->delayed_us = 0;
     if (usage_add(t->host->data, &entry, &e) < 0)
         log_warn("cannot write the usage log", "kernel", t->loan->kernel, "reason", e.msg, NULL);
 }
@@ -587,7 +611,7 @@ static void reconcile(void *arg)
     warn_of_revocation(t);
     if (!list_empty(&t->processes))
         gpu_host_poll(t->host, now);
-    bool active = loan_idle_devices(t->loan) || t->evicted_us ||
+    bool active = loan_idle_devices(t->loan) || t->evicted_us || t->waiting_us ||
                   (loan_state(t->loan) && t->loan->implicit) || !list_empty(&t->processes);
     bool urgent = find_process(t, is_exiting) || find_process(t, delays_pause) ||
                   (t->offload.deadline_us && !t->offload.has_asked) ||
@@ -705,6 +729,7 @@ void gpu_tenant_init(struct gpu_tenant *t, struct gpu_host *host, struct loan *l
                      const struct gpu_tenant_ops *ops)
 {
     *t = (struct gpu_tenant){.host = host, .loan = loan, .ops = ops, .share = SCHED_WHOLE};
+    loan->notebook = ops->usage_path;
     list_init(&t->processes);
     list_append(&host->tenants, &t->link);
 }

@@ -40,7 +40,9 @@ struct gpu_tenant_ops {
     void (*notify)(void *arg, pid_t pid, const char *text);   /* for its user; optional */
     bool (*is_busy)(void *arg);                               /* a cell runs; optional */
     bool (*is_own_process)(void *arg, pid_t pid); /* the one that runs cells; with is_busy */
-    void (*reconciled)(void *arg);                /* may free the tenant */
+    /* Returns why a cell cannot start although it is not in the queue, or NULL. Optional. */
+    const char *(*describe_delay)(void *arg);
+    void (*reconciled)(void *arg); /* may free the tenant */
 };
 
 struct gpu_tenant {
@@ -71,7 +73,8 @@ struct gpu_tenant {
     int64_t trimmed_us;       /* the end of the last one */
     int64_t used_us;          /* the last CUDA call seen */
     int64_t sampled_us;       /* the last poll of the shared pages */
-    int64_t waiting_us;       /* a process has waited since */
+    int64_t waiting_us;       /* a process or a delayed cell has waited since */
+    int64_t delay_us;         /* it has waited outside the queue, uncounted, since */
     int64_t wanted_us;        /* another tenant has waited since */
     int64_t preempted_us;     /* its cell has been due to pause since */
     int64_t evicted_us;       /* it was last told to leave a GPU that returns to the pool */
@@ -114,7 +117,10 @@ void gpu_tenant_forget_refusals(struct gpu_tenant *t);
 /* It keeps its GPU although others wait. `why` says what prevents stopping its processes. */
 void gpu_tenant_refuse(struct gpu_tenant *t, const char *why);
 void gpu_tenant_print(struct gpu_tenant *t, const char *text); /* on waiting processes' stderr */
-/* Writes the loan that has just ended to the usage log. */
+/* The entry borrows its strings from the tenant's owner. */
+struct usage_entry gpu_tenant_usage_entry(const struct gpu_tenant *t,
+                                          const struct loan_usage *usage);
+/* Writes the request that has just ended, with or without a grant, to the usage log. */
 void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan_usage *ended, int64_t cell,
                           int64_t run_us);
 

@@ -39,6 +39,8 @@ static const struct field report_fields[] = {
     REPORT(cell_serial, COUNTER_MAX),
     REPORT(cell, ANY_BITS),
     REPORT(run_us, COUNTER_MAX),
+    REPORT(delayed_us, LEASE_DELAY_MAX_US),
+    REPORT(offloaded_bytes, LEASE_BYTES_MAX),
     REPORT(closed, 1),
     REPORT(pid, INT32_MAX),
     REPORT(reserve, SCHED_WHOLE),

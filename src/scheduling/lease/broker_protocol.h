@@ -16,6 +16,7 @@
 #define BROKER_TOKEN_MAX 32768       /* bytes of a token in a hello */
 #define LEASE_NAME_SIZE 72
 #define LEASE_PROCESSES_MAX 64
+#define LEASE_DELAY_MAX_US (86400 * SCHED_SECOND)
 #define LEASE_HANDOVER_MAX_US (300 * SCHED_SECOND)
 #define LEASE_BYTES_MAX (1LL << 48)
 
@@ -33,6 +34,8 @@ struct lease_report {
     int64_t paused;   /* the last `pause` token that it answered; `state` is the answer */
     int64_t renewals; /* cells that continued under a held lease */
     int64_t cell_serial, cell, run_us; /* the last finished cell, for the usage log */
+    int64_t delayed_us;                /* of the present request; see struct usage_entry */
+    int64_t offloaded_bytes;           /* for status reports */
     int64_t closed;                    /* this is the kernel's last report */
     int64_t pid;                       /* the process whose CPU time is metered */
     /* Sharing by memory, if the inventory says `shared`. Shares are in thousandths. */

@@ -359,3 +359,22 @@ struct loan_usage loan_usage(const struct loan *loan)
                                .joules = s->use.joules,
                                .measured = s->use.measured};
 }
+
+struct usage_entry loan_usage_entry(const struct loan *loan, const struct loan_usage *usage)
+{
+    int64_t queued_until = usage->granted_us ? usage->granted_us : sys.mono_us();
+    return (struct usage_entry){
+        .kernel = loan->kernel,
+        .user = *loan->user ? loan->user : NULL,
+        .waited = usage->asked_us ? (double)(queued_until - usage->asked_us) / 1e6 : 0,
+        .delayed = (double)loan->delayed_us / 1e6,
+        .held = (double)usage->held_us / 1e6,
+        .paused = (double)usage->paused_us / 1e6,
+        .run = (double)usage->held_us / 1e6,
+        .devices = usage->need.devices,
+        .share = usage->need.share,
+        .cores = usage->need.cores,
+        .memory = usage->need.memory,
+        .joules = usage->joules,
+        .measured = usage->measured};
+}

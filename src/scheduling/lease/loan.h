@@ -16,6 +16,7 @@
 #include <stdint.h>
 
 #include "device/meter.h"
+#include "device/usage.h"
 #include "sched/need.h"
 #include "sched/sharing.h"
 #include "sched/suspension.h"
@@ -87,6 +88,7 @@ struct loan_tenant {
     uint64_t home;                     /* the devices that they see */
     uint64_t allocated;                /* bytes, on the device or swapped out */
     uint64_t bytes;                    /* the same, with their contexts */
+    uint64_t offloaded_bytes;          /* the part that offloading has moved to the host */
     bool can_checkpoint, is_offloaded; /* with the latter, it is stopped, and partly on the host */
     uint32_t kept_share;               /* with is_offloaded: what is really on each device */
     int64_t restore_us;                /* see sched_set_restore_time() */
@@ -108,6 +110,8 @@ struct loan {
     int64_t hold_until_us; /* monotonic: until then its owner keeps it between cells */
     bool rests;            /* and no cell runs now */
     char *blocked;         /* why it cannot release GPUs that others wait for; the owner frees it */
+    int64_t delayed_us;    /* see struct usage_entry; the owner resets it when it has been logged */
+    const char *(*notebook)(void *arg); /* returns its path, borrowed, or NULL; optional */
 
     struct loan_tenant tenant; /* see residency_describe() */
 
@@ -159,5 +163,7 @@ bool loan_can_be_paused_now(const struct loan *loan); /* its GPU memory is relea
 bool loan_granted(const struct loan *loan); /* its owner knows that, and may use the grant */
 int64_t loan_held(const struct loan *loan); /* microseconds, without pauses */
 struct loan_usage loan_usage(const struct loan *loan); /* valid after lend_end() too */
+/* Returns the times, resources and energy of an entry. All of the time held counts as `run`. */
+struct usage_entry loan_usage_entry(const struct loan *loan, const struct loan_usage *usage);
 
 #endif

@@ -190,32 +190,56 @@ void local_demand_releases(struct local *local)
         plan_after(local, next > now ? next - now : 0);
 }
 
-/* Says what occupies a device, but not whose it is. */
+/* Every user may see the names of the others (SECURITY.md), but only their own notebooks. */
+static const char *name_holder(const struct loan *viewer, const struct loan *holder)
+{
+    const char *notebook = holder->notebook ? holder->notebook(holder->arg) : NULL;
+    if (notebook && *notebook && !strcmp(viewer->user, holder->user))
+        return notebook;
+    return *holder->user ? holder->user : "another kernel or job";
+}
+
+static void describe_hold(const struct loan *viewer, const struct loan *holder, int index,
+                          struct buf *text)
+{
+    char until[SYS_TIME_MAX];
+    sys_time_iso(sys.wall_us() + holder->hold_until_us - sys.mono_us(), until);
+    buf_add(text, "\nGPU %d is held by %s until %.5s UTC (%%reitos hold)%s.", index,
+            name_holder(viewer, holder), until + strlen("2026-01-01T"),
+            holder->rests ? ", although no cell runs" : "");
+}
+
+/* Names each hold on a device, and the cell that has run there for longest. */
 static void describe_device(const struct lend *l, const struct loan *loan, uint64_t device,
                             struct buf *text)
 {
+    int index = __builtin_ctzll(device);
     unsigned running = 0, leaving = 0;
-    int64_t since_us = INT64_MAX;
+    const struct loan *oldest = NULL;
     list_foreach(it, &local_backend(l)->records)
     {
         const struct loan *other = container_of(it, struct local_loan, link)->loan;
         const struct loan_status *s = loan_status(other);
         if (other == loan || !(loan_occupied(other) & device))
             continue;
-        bool is_leaving = s->preempting || (residency_wanted(other) && !other->blocked);
-        leaving += is_leaving;
-        running += s->since_us && !is_leaving;
-        if (s->since_us && s->since_us < since_us)
-            since_us = s->since_us;
+        if (s->preempting || (residency_wanted(other) && !other->blocked)) {
+            leaving++;
+        } else if (s->since_us && other->hold_until_us > sys.mono_us()) {
+            describe_hold(loan, other, index, text);
+        } else if (s->since_us) {
+            running++;
+            if (!oldest || s->since_us < loan_status(oldest)->since_us)
+                oldest = other;
+        }
     }
-    int index = __builtin_ctzll(device);
-    long long minutes = running ? (sys.mono_us() - since_us) / (60 * SCHED_SECOND) : 0;
     if (leaving) {
         buf_add(text, "\nGPU %d is swapping out %u other %s.", index, leaving,
                 leaving == 1 ? "kernel" : "kernels");
-    } else if (running) {
-        buf_add(text, "\nGPU %d is in use by %u running %s", index, running,
-                running == 1 ? "cell" : "cells");
+    } else if (oldest) {
+        long long minutes = (sys.mono_us() - loan_status(oldest)->since_us) / (60 * SCHED_SECOND);
+        buf_add(text, "\nGPU %d is in use by %s", index, name_holder(loan, oldest));
+        if (running > 1)
+            buf_add(text, " and %u more", running - 1);
         if (minutes)
             buf_add(text, ", and has been for %lld min", minutes);
         buf_add(text, ".");
@@ -234,15 +258,19 @@ void local_describe_request(const struct lend *l, const struct loan *loan, char 
         snprintf(out, NEED_TEXT_MAX, "%.1f GiB of GPU memory", mib / 1024);
 }
 
-static void describe_obstacles(struct lend *l, uint64_t useful, struct buf *text)
+static void describe_obstacles(struct lend *l, const struct loan *loan, struct buf *text)
 {
+    uint64_t useful = useful_devices(l, loan);
     const struct local *local = local_backend(l);
     list_foreach(it, &local->idle)
     {
         const struct loan *idle = local_idle_loan(it);
         if (idle->blocked && loan_idle_devices(idle) & useful)
-            buf_add(text, "\nGPU %d is held by an idle process that cannot release it: %s.",
-                    __builtin_ctzll(loan_idle_devices(idle) & useful), idle->blocked);
+            buf_add(
+                text,
+                "\nGPU %d is held by an idle process that cannot release it: %s. It belongs to %s.",
+                __builtin_ctzll(loan_idle_devices(idle) & useful), idle->blocked,
+                name_holder(loan, idle));
     }
     for (uint64_t rest = l->bad & ~local->held_back & useful; rest; rest &= rest - 1) {
         int index = __builtin_ctzll(rest);
@@ -337,12 +365,11 @@ char *local_describe_wait(struct lend *l, const struct loan *loan)
     struct holders holders = examine_holders(l, loan);
     if (!holders.failed) /* the estimate assumes that the next attempt succeeds */
         describe_expected_wait(l, loan, &text);
-    for (uint64_t rest = residency_is_shared(l) ? useful_devices(l, loan) : 0; rest;
-         rest &= rest - 1)
+    for (uint64_t rest = useful_devices(l, loan); rest; rest &= rest - 1)
         describe_device(l, loan, rest & -rest, &text);
     describe_suspensions(l, loan, holders, &text);
     if (*local_why_barred(l, loan))
         buf_add(&text, "\n%s", local_why_barred(l, loan));
-    describe_obstacles(l, useful_devices(l, loan), &text);
+    describe_obstacles(l, loan, &text);
     return buf_steal(&text);
 }

@@ -48,6 +48,8 @@ static json_t *loan_model(struct lend *l, const struct loan *loan)
     int64_t wait_s = local_expected_wait_s(l, loan);
     if (wait_s >= 0)
         json_object_set_new(model, "starts_in", json_integer(wait_s));
+    int64_t lost_us = loan_usage(loan).paused_us + loan->delayed_us;
+    json_object_set_new(model, "lost_seconds", json_real((double)lost_us / 1e6));
     if (suspension_name(loan))
         json_object_set_new(model, "suspension", json_string(suspension_name(loan)));
     return model;
@@ -84,11 +86,11 @@ static json_t *tenants_model(const struct lend *l)
             continue;
         uint64_t devices = loan_occupied(loan) ? loan_occupied(loan) : t->home;
         json_array_append_new(
-            rows, json_pack("{s:s,s:s,s:o,s:I,s:s,s:b,s:b}", "kernel", loan->kernel, "user",
+            rows, json_pack("{s:s,s:s,s:o,s:I,s:s,s:b,s:b,s:I}", "kernel", loan->kernel, "user",
                             loan->user, "devices", lend_device_ids(l, devices), "memory",
                             (json_int_t)t->bytes, "state", residency_name(loan), "running",
                             loan_state(loan) == LOAN_HAS && loan_devices(loan), "checkpointable",
-                            t->can_checkpoint));
+                            t->can_checkpoint, "offloaded", (json_int_t)t->offloaded_bytes));
     }
     return rows;
 }

@@ -1,6 +1,7 @@
 /* A shim's half of a loan that the broker schedules. */
 #include <assert.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "base/sys.h"
@@ -47,6 +48,7 @@ static void send_report(struct remote_loan *m)
     report.left = (int64_t)loan_idle_devices(loan);
     report.left_share = report.left ? loan_status(loan)->left_share : 0;
     report.home = (int64_t)loan->tenant.home;
+    report.offloaded_bytes = (int64_t)loan->tenant.offloaded_bytes;
     report.allocated = (int64_t)loan->tenant.allocated;
     report.bytes = (int64_t)loan->tenant.bytes;
     report.elastic = loan->tenant.traits.elastic;
@@ -64,6 +66,7 @@ static void send_report(struct remote_loan *m)
     report.handover_us = loan->tenant.traits.handover_us;
     describe_suspension(loan_status(loan), &report);
     report.never_stopped = loan->never_stopped;
+    report.delayed_us = MIN(loan->delayed_us, LEASE_DELAY_MAX_US);
     report.blocked = loan->blocked != NULL;
     report.refused = loan_status(loan)->refuses ? loan_status(loan)->wanted_us : 0;
     if (loan_idle_devices(loan) && !report.pids[0])

@@ -1,6 +1,7 @@
 """Sharing by memory, with default options. A GPU has 128 MiB, and a context takes 8 MiB of it."""
 
 import contextlib
+import getpass
 import time
 
 import pytest
@@ -105,7 +106,7 @@ def test_a_waiting_allocation_says_why_and_can_be_interrupted(lab):
     finish = lab.occupy(a, mib=80)
     cell = b.c.execute_async("cu.put(b'more', 60)")
     notice = await_notice(b, "of GPU memory")
-    assert "GPU 0 is in use by 1 running cell." in notice
+    assert f"GPU 0 is in use by {getpass.getuser() if lab.broker else a.name}." in notice
     assert "69 MiB of GPU memory" in lab.text("devices") and "gpu=1" not in lab.text("devices")
     b.server.api("POST", f"api/kernels/{b.kid}/interrupt")
     assert b.collect(cell).status == "error"

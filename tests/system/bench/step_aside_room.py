@@ -62,7 +62,8 @@ def make_lab(scale: int = 16) -> Workload:
     """Returns eight PyTorch students on 24 GiB GPUs.
 
     The bulk of a training is one live block of PyTorch's allocator that no variable holds. It must be offloaded
-    like a tensor, but savepoints do not digest it, which the doubles would do on the CPU.
+    like a tensor, but savepoints do not digest it, which the doubles would do on the CPU. It is smaller than
+    22 GiB if PyTorch reports less as free.
     """
     training_mib = 22 * 1024 // scale
     return Workload(
@@ -70,7 +71,8 @@ def make_lab(scale: int = 16) -> Workload:
         students=8, model_mib=(256 // scale, 1536 // scale), period_s=30, seconds=300, head_s=30,
         launch_ms=LAUNCH_MS, options={},
         training_setup="counter = torch.tensor(0).cuda(); scratch = torch.ones(1).cuda()\n"
-                       f"bulk = torch.cuda.caching_allocator_alloc({training_mib - 2} << 20)",
+                       f"mib = min({training_mib - 2}, torch.cuda.mem_get_info()[0] >> 21 << 1)\n"
+                       "bulk = torch.cuda.caching_allocator_alloc(mib << 20)",
         training_step=COUNT_STEP + "\n    " + WORK.format(launches=1000 // LAUNCH_MS),
         student_setup="import torch",
         student_load="""if 'model' not in globals():

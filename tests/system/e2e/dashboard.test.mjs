@@ -49,7 +49,7 @@ test('the timeline shows past and present holders, with names as text', async ()
 test('the queue updates by itself and gives the reason', async () => {
   await page.getByText('No cell is waiting').waitFor();
   waitingCell = waiter.run('%%reitos gpu=1\nx = 2');
-  await findRow(page, 'Queue', 'waiter.ipynb').getByText(/Waiting for gpu=1.*held by <img/).waitFor();
+  await findRow(page, 'Queue', 'waiter.ipynb').getByText(/Waiting for gpu=1.*held by <img/s).waitFor();
 });
 
 test('the dashboard is accessible in both themes', async () => {

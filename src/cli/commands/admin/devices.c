@@ -86,6 +86,16 @@ static char *state_of(const json_t *loan)
                               : xasprintf("%s, held until %.8s UTC", state, until + 11);
 }
 
+/* Returns the LOST column, such as "12 s (4%)", which the caller frees. */
+static char *describe_loss(const json_t *loan)
+{
+    double lost = json_number_value(json_object_get(loan, "lost_seconds"));
+    double seconds = json_number_value(json_object_get(loan, "seconds"));
+    if (lost < 1 || lost > seconds) /* a restart before the request is no share of its time */
+        return xstrdup("");
+    return xasprintf("%.0f s (%.0f%%)", lost, 100 * lost / seconds);
+}
+
 static void print_site(const json_t *site)
 {
     size_t i;
@@ -112,6 +122,16 @@ static const char *residency_of(const json_t *tenant)
     return strcmp(state, "swapped") == 0 ? "swapped out" : state;
 }
 
+/* The caller frees the result. */
+static char *describe_residency(const json_t *tenant)
+{
+    long long mib = json_get_int(tenant, "offloaded", 0) >> 20;
+    if (!mib)
+        return xstrdup(residency_of(tenant));
+    bool is_paused = !strcmp(json_get_str(tenant, "state", ""), "paused");
+    return xasprintf("%s%lld MiB offloaded", is_paused ? "paused, " : "", mib);
+}
+
 static void print_tenants(struct cli *c, const json_t *answer, const json_t *kernels)
 {
     static const struct cli_column columns[] = {
@@ -125,8 +145,9 @@ static void print_tenants(struct cli *c, const json_t *answer, const json_t *ker
     {
         autofree char *owner = describe_owner(kernels, json_get_str(v, "kernel", ""));
         autofree char *devices = joined(json_object_get(v, "devices"));
+        autofree char *residency = describe_residency(v);
         autofree char *state =
-            xasprintf("%s%s", residency_of(v),
+            xasprintf("%s%s", residency,
                       json_get_bool(v, "checkpointable", 1) ? "" : ", cannot be checkpointed");
         json_array_append_new(rows, json_pack("{s:s,s:s,s:I,s:s,s:s}", "user",
                                               json_get_str(v, "user", ""), "notebook", owner, "mib",
@@ -144,7 +165,7 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     static const struct cli_column columns[] = {
         {"user", "USER", 0},       {"notebook", "NOTEBOOK", 0}, {"state", "STATE", 0},
         {"need", "REQUEST", 0},    {"devices", "DEVICES", 0},   {"cores", "CORES", 0},
-        {"seconds", "SECONDS", 1},
+        {"seconds", "SECONDS", 1}, {"lost", "LOST", 1},
     };
     const json_t *devices = json_object_get(answer, "devices");
     const char *fault = json_get_str(answer, "fault", "");
@@ -180,11 +201,12 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
         autofree char *has = joined(json_object_get(v, "devices"));
         autofree char *on = joined(json_object_get(v, "cores"));
         autofree char *state = state_of(v);
+        autofree char *lost = describe_loss(v);
         json_array_append_new(
-            rows, json_pack("{s:s,s:s,s:s,s:s,s:s,s:s,s:I}", "user", json_get_str(v, "user", ""),
-                            "notebook", owner, "state", state, "need",
+            rows, json_pack("{s:s,s:s,s:s,s:s,s:s,s:s,s:s,s:I}", "user",
+                            json_get_str(v, "user", ""), "notebook", owner, "state", state, "need",
                             json_get_str(v, "request", json_get_str(v, "need", "")), "devices", has,
-                            "cores", on, "seconds",
+                            "cores", on, "lost", lost, "seconds",
                             (json_int_t)json_number_value(json_object_get(v, "seconds"))));
     }
     if (json_array_size(rows))
