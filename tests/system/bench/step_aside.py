@@ -7,13 +7,16 @@ without a scheduler. The simulator replays the cells of each variation that runs
 
 import argparse
 import contextlib
+import csv
 import dataclasses
 import itertools
 import json
 import os
 import shutil
 import statistics
+import subprocess
 import sys
+import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -23,7 +26,7 @@ from daemon import BUILD
 from figures import format_machine, percentile
 from page import write_block
 from servers import REPO, machine
-from step_aside_room import Room, draw_cells, make_class, make_lab
+from step_aside_room import COPY_MS_PER_GIB, DRIVER_MS_PER_GIB, GPUS, Room, draw_cells, make_class, make_lab
 
 VARIATIONS = ("lab", "lab-pause", "lab-unmanaged", "class", "class-unmanaged",
               "lab-old", "lab-pause-old", "class-old")
@@ -33,7 +36,8 @@ OUTPUT = REPO / "build/bench-step-aside"
 def describe(variation, baseline):
     """Returns the variation's name in the report."""
     place, *endings = variation.split("-")
-    words = {"pause": "with the driver's pause", "unmanaged": "unmanaged time-slicing", "old": baseline}
+    words = {"pause": "with the driver's pause", "unmanaged": "unmanaged time-slicing", "old": baseline,
+             "simulated": "simulated"}
     return ", ".join([{"lab": "Lab", "class": "Class of 30"}[place], *(words[ending] for ending in endings)])
 
 
@@ -55,13 +59,48 @@ def summarize(room):
             "restarts": len(processes) - len({student for student, _ in processes})}
 
 
+def write_trace(room):
+    """Returns the room's cells as a trace. Each notebook stays open until the trainings have ended."""
+    workload = room.workload
+    seconds = workload.head_s + workload.seconds
+    rows = [f"training{i},0,{seconds},1,{mib + workload.context_mib},1," for i, mib in enumerate(room.training_mib)]
+    preemption = "" if workload.students_offload else "never"
+    rows += [f"{c.student},{c.due_s:.3f},{c.seconds:.3f},1,{c.mib + workload.context_mib},1,{preemption}"
+             for c in sorted(outcome.cell for outcome in room.outcomes)]
+    rows += [f"{student},{10 * seconds},0,0,0,1,never" for student in range(workload.students)]
+    return "\n".join(["session,start_s,duration_s,gpus,gpu_memory_mib,state_mib,preemption", *rows])
+
+
+def simulate(variation, room):
+    """Replays the room's cells with the doubles' copy times. An exit and a restart have fixed costs."""
+    workload = room.workload
+    costs = {"offload": COPY_MS_PER_GIB * workload.scale, "handover": DRIVER_MS_PER_GIB * workload.scale,
+             "restore": workload.restart_ms, "release": workload.exit_ms}
+    with tempfile.TemporaryDirectory() as out:
+        subprocess.run([BUILD / "reitos", "sim", "--trace", "-", "--hosts", "1", "--gpus", str(GPUS),
+                        "--gpu-memory", f"{workload.gpu_mib}M", "--context-size", f"{workload.context_mib}M",
+                        "--checkpoints", "single" if "-pause" in variation else "off", "--savepoints", "off",
+                        "--policy", "interactive", "--out", out,
+                        *(f"--cost={name}={ms}ms" for name, ms in costs.items())],
+                       input=write_trace(room), text=True, check=True, stdout=subprocess.DEVNULL)
+        results = list(csv.DictReader(Path(out, "cells-interactive-1.csv").read_text().splitlines()))
+    cells = sorted(outcome.cell for outcome in room.outcomes)
+    waits = [float(row["began_s"]) - cell.due_s
+             for cell, row in zip(cells, results[GPUS:-workload.students], strict=True)]
+    lost = [float(row["ended_s"]) - workload.head_s - workload.seconds for row in results[:GPUS]]
+    return {"cells": len(waits), "finished": len(waits), "errors": 0, "median": statistics.median(waits),
+            "p95": percentile(waits, 95), "losses": sorted(seconds / workload.seconds for seconds in lost),
+            "restarts": "-"}
+
+
 def keep_evidence(variation, room):
     """Keeps the shim's log, and the time of each cell and step, for profiling."""
     shutil.copy(Path(room.daemon.data, "run/shim.log"), OUTPUT / f"{variation}.log")
     cells = [{**outcome.cell._asdict(), "status": outcome.status, "wait_s": outcome.wait_s, "pid": outcome.pid}
              for outcome in sorted(room.outcomes)]
     record = {"start": room.start, "trainers": [notebook.kid for notebook in room.trainers],
-              "students": [notebook.kid for notebook in room.students], "cells": cells, "steps": room.steps}
+              "students": [notebook.kid for notebook in room.students], "cells": cells, "steps": room.steps,
+              "training_mib": room.training_mib}
     (OUTPUT / f"{variation}.json").write_text(json.dumps(record, indent=1) + "\n")
 
 
@@ -93,6 +132,8 @@ def run_together(variations, args):
             keep_evidence(variation, room)
             rows[variation] = summarize(room) | load
             print(f"{variation}: {rows[variation]}", file=sys.stderr)
+            if room.is_managed and "-old" not in variation:
+                rows[f"{variation}-simulated"] = simulate(variation, room)
         return rows
 
 

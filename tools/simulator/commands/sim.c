@@ -531,6 +531,8 @@ static const struct cli_option options[] = {
      "reserve, cull:30m, batch-fcfs, on-demand, fair-share:1d, replicated:3, las:10m, oracle, "
      "guarantee:1 or interactive; +preempt[:TIME] may follow; repeatable (default: all)"},
     {"gpu-memory", 0, "SIZE", "memory of each GPU; cells of known size then share a GPU"},
+    {"context-size", 0, "SIZE",
+     "the part of a kernel's GPU memory that offloading leaves on the GPU (default: 400M)"},
     {"live", 0, "SPEED",
      "also replay the workload on the running daemon's simulated devices, SPEED times faster"},
     {"cost", 0, "NAME=TIME", "duration of an action, such as cold=1m: " SIMMODEL_COSTS},

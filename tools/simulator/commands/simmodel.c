@@ -18,7 +18,7 @@ static int read_cost(struct sim_costs *c, const char *text, struct err *e)
                {"carry", &c->carry}, {"handover", &c->handover}, {"protect", &c->protect},
                {"exit", &c->exit},   {"restart", &c->restart},   {"release", &c->release},
                {"save", &c->save},   {"load", &c->load},         {"transfer", &c->transfer},
-               {"boot", &c->boot}};
+               {"boot", &c->boot},   {"offload", &c->offload}};
     size_t len = strcspn(text, "=");
     for (size_t i = 0; i < COUNTOF(all); i++)
         if (strlen(all[i].name) == len && !strncmp(all[i].name, text, len) && text[len] &&
@@ -75,7 +75,7 @@ int simmodel_read(const struct cli *c, struct sim_model *ret, struct err *e)
     static const char *const savepoints[] = {[SCHED_SAVEPOINTS_AUTO] = "auto",
                                              [SCHED_SAVEPOINTS_ALWAYS] = "always",
                                              [SCHED_SAVEPOINTS_OFF] = "off"};
-    struct sim_model model = {.state = SIM_STATE};
+    struct sim_model model = {.state = SIM_STATE, .context = SIM_CONTEXT};
     int rc = read_choice(c, "checkpoints", checkpoints, e);
     if (rc < 0)
         return rc;
@@ -85,6 +85,8 @@ int simmodel_read(const struct cli *c, struct sim_model *ret, struct err *e)
         return rc;
     model.savepoints = (enum sched_savepoints)rc;
     rc = simmodel_read_size(c, "state-size", &model.state, e);
+    if (rc >= 0)
+        rc = simmodel_read_size(c, "context-size", &model.context, e);
     if (rc < 0)
         return rc;
     const char *idle = cli_value(c, "host-idle");

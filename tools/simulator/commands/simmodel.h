@@ -5,9 +5,10 @@
 #include "cli/core/cli.h"
 #include "simulator/engine/costs.h"
 
-#define SIMMODEL_COSTS                                                                             \
-    "warm, restore, move, cold, pause, resume, carry, protect, exit, restart, release, boot and, " \
-    "per GiB, handover, save, load, transfer"
+#define SIMMODEL_COSTS                                                                   \
+    "warm, restore, move, cold, pause, resume, carry, protect, exit, restart, release, " \
+    "boot "                                                                              \
+    "and, per GiB, handover, offload, save, load, transfer"
 
 int simmodel_read_costs(const struct cli *c, struct sim_costs *ret, struct err *e) WARN_UNUSED;
 int simmodel_read(const struct cli *c, struct sim_model *ret, struct err *e) WARN_UNUSED;

@@ -10,6 +10,7 @@ const struct sim_costs sim_costs = {.warm = 20000,
                                     .resume = 1000000,
                                     .carry = 5 * SCHED_SECOND,
                                     .handover = 450000,
+                                    .offload = 100000,
                                     .protect = 65 * SCHED_SECOND,
                                     .exit = 1000000,
                                     .restart = 4400000,
@@ -26,6 +27,11 @@ bool costs_can_checkpoint(const struct sim_model *m, const struct trace_cell *c)
     if (c->preemption == TRACE_PREEMPTION_UNKNOWN)
         return m->checkpoints == SIM_CHECKPOINTS_ALL || c->need.devices <= 1;
     return c->preemption == TRACE_PREEMPTION_CHECKPOINT || c->preemption == TRACE_PREEMPTION_BOTH;
+}
+
+bool costs_can_offload(const struct sim_model *m, const struct trace_cell *c)
+{
+    return m->context && c->preemption == TRACE_PREEMPTION_UNKNOWN;
 }
 
 bool costs_can_suspend(const struct sim_model *m, const struct trace_cell *c)

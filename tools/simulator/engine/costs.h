@@ -7,7 +7,8 @@
 #include "simulator/engine/trace.h"
 
 #define SIM_GIB (1LL << 30)
-#define SIM_STATE SIM_GIB /* the usual sim_model.state */
+#define SIM_STATE SIM_GIB       /* the usual sim_model.state */
+#define SIM_CONTEXT (400 << 20) /* the usual sim_model.context */
 
 struct sim_costs {
     int64_t warm;     /* a cell starts in a process that exists */
@@ -18,6 +19,7 @@ struct sim_costs {
     int64_t resume;   /* until that cell runs again */
     int64_t carry;    /* a preempted cell or a tenant of a shared GPU changes nodes */
     int64_t handover; /* per GiB, out and back in; replaces pause and resume on a shared GPU */
+    int64_t offload;  /* per GiB and direction */
     int64_t protect;  /* a cell runs this long until it has a rehearsed savepoint */
     int64_t exit;     /* a suspended cell finishes its iteration and exits, without `save` */
     int64_t restart;  /* its new process imports its libraries, before it queues again */
@@ -35,10 +37,12 @@ struct sim_model {
     enum sim_checkpoints checkpoints;
     enum sched_savepoints savepoints;
     int64_t state;     /* of cells for which the trace gives no size */
+    int64_t context;   /* of a process on a shared GPU; 0: nothing can be offloaded */
     int64_t host_idle; /* a node without cells stops after this long; 0: nodes always run */
 };
 
 bool costs_can_checkpoint(const struct sim_model *m, const struct trace_cell *c);
+bool costs_can_offload(const struct sim_model *m, const struct trace_cell *c); /* on a shared GPU */
 bool costs_can_suspend(const struct sim_model *m, const struct trace_cell *c);
 int64_t costs_state(const struct sim_model *m, const struct trace_cell *c);
 /* Returns the host memory that a checkpoint of the cell's devices takes. */

@@ -1,12 +1,38 @@
 #include "simulator/engine/processes.h"
 
 #include <assert.h>
+#include <sys/param.h>
 
 #include "sched/policy.h"
 
 int64_t processes_handover(const struct processes *all, uint32_t share)
 {
     return costs_for_size(all->conf->costs.handover, all->conf->gpu_memory * share / SCHED_WHOLE);
+}
+
+uint32_t processes_share(const struct processes *all, int64_t bytes)
+{
+    int64_t capacity = all->conf->gpu_memory;
+    return (uint32_t)howmany(MIN(bytes, capacity) * SCHED_WHOLE, capacity);
+}
+
+int64_t processes_copy_time(const struct processes *all, uint32_t share)
+{
+    return costs_for_size(all->conf->costs.offload, all->conf->gpu_memory * share / SCHED_WHOLE);
+}
+
+int64_t processes_offload(struct processes *all, uint32_t kernel, uint32_t keep)
+{
+    struct process *p = &all->items[kernel];
+    const struct sim_model *model = &all->conf->model;
+    if (!p->share || !costs_can_offload(model, p->cell))
+        return -1;
+    uint32_t context = MIN(processes_share(all, model->context), p->share);
+    if (keep < context && (!p->is_pausing || costs_can_checkpoint(model, p->cell)))
+        return -1;
+    uint32_t before = p->offloaded, missing = p->share - MIN(keep, p->share);
+    p->offloaded = MAX(before, MIN(missing, p->share - context));
+    return processes_copy_time(all, p->offloaded - before);
 }
 
 uint64_t processes_home_devices(const struct processes *all, uint32_t kernel,
@@ -26,7 +52,7 @@ static uint64_t device_load(const struct processes *all, uint32_t device)
     for (const struct process *p = all->items; p < all->items + all->count; p++) {
         cells += p->awaited >> device & 1;
         if (p->place == PROCESS_RESIDENT && p->devices >> device & 1)
-            memory += p->share ? p->share : SCHED_WHOLE;
+            memory += p->share ? p->share - p->offloaded : SCHED_WHOLE;
         if (p->place == PROCESS_SUSPENDED && p->awaited >> device & 1)
             memory += p->share;
     }
@@ -116,12 +142,12 @@ static int64_t start_cost(const struct processes *all, const struct process *p,
     int64_t new_process = c->restore + load_cost(all, p, a->how);
     if (changes_node)
         return new_process + (p->share ? c->carry : 0);
-    if (p->place == PROCESS_EXITED)
-        return new_process;
+    if (p->place == PROCESS_EXITED) /* a tenant of a shared GPU has restarted before it queued */
+        return p->share ? new_process - c->restore : new_process;
     if (share && p->place == PROCESS_SWAPPED)
         return c->warm + processes_handover(all, p->share) / 3;
     if (share || a->how == SCHED_WARM)
-        return c->warm;
+        return c->warm + processes_copy_time(all, p->offloaded);
     if (p->cell && costs_can_checkpoint(&all->conf->model, p->cell))
         return c->restore; /* the driver moves it to other GPUs */
     return new_process;
@@ -157,6 +183,7 @@ int64_t processes_start(struct processes *all, int64_t now, const struct sched_a
         .cell = cell, .node = a->node, .boots = h->boots, .devices = a->devices, .share = share};
     if (!a->devices && p->share) { /* a cell without a GPU leaves the GPU's memory where it is */
         started.share = p->share;
+        started.offloaded = p->offloaded;
         started.evicted_at = p->evicted_at;
         if (p->place == PROCESS_SWAPPED)
             started.place = PROCESS_SWAPPED;

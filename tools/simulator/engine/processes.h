@@ -1,9 +1,10 @@
 /* Follows each kernel's process through the scheduler's actions, and says how long they take.
  *
- * A process is on its GPUs, swapped out to host memory by the driver, or has exited after saving
- * its state. The driver's checkpoint fails if the cell does not allow one or the host lacks memory.
- * An idle process then exits instead, and a running one stays. Nothing here calls the scheduler.
- * Kernels have the scheduler's numbers, and times are microseconds. */
+ * A process is on its GPUs, perhaps partly offloaded, or is swapped out to host memory by the
+ * driver, or has exited after saving its state. The driver's checkpoint fails if the cell does not
+ * allow one or the host lacks memory. An idle process then exits instead, and a running one stays.
+ * Nothing here calls the scheduler. Kernels have the scheduler's numbers, and times are
+ * microseconds. */
 #ifndef REITOS_SIM_PROCESSES_H
 #define REITOS_SIM_PROCESSES_H
 
@@ -19,8 +20,10 @@ struct process {
     uint64_t devices;     /* of that cell */
     uint64_t awaited;     /* the GPU to which its waiting cell is bound */
     uint32_t share;       /* of a GPU that is shared by memory; otherwise 0 */
+    uint32_t offloaded;   /* of `share`, while it is resident */
+    bool is_pausing;      /* its cell is to pause, and the scheduler awaits the answer */
     int64_t swapped;      /* bytes of host memory */
-    int64_t evicted_at;   /* when the eviction in progress is over; 0: there is none */
+    int64_t evicted_at; /* when the eviction or offloading in progress is over; 0: there is none */
 };
 
 struct processes {
@@ -33,6 +36,12 @@ struct processes {
 
 /* Returns the time to swap this share of a GPU out and back in. */
 int64_t processes_handover(const struct processes *all, uint32_t share);
+/* Returns the thousandths of a shared GPU that these bytes take, rounded up; at most all. */
+uint32_t processes_share(const struct processes *all, int64_t bytes);
+int64_t processes_copy_time(const struct processes *all, uint32_t share); /* to offload or reload */
+/* Starts to offload until only `keep` thousandths stay, and returns the duration.
+ * Returns -1 if the process must leave its GPU in another way. */
+int64_t processes_offload(struct processes *all, uint32_t kernel, uint32_t keep);
 /* Returns unused devices for the cell on the node that has the kernel's process, or 0. */
 uint64_t processes_home_devices(const struct processes *all, uint32_t kernel,
                                 const struct trace_cell *cell);

@@ -1,11 +1,26 @@
 #include "simulator/engine/sim.h"
 
+#include <sys/param.h>
+
 #include "base/alloc.h"
 #include "sched/policy.h"
 #include "sched/suspension.h"
 #include "simulator/engine/processes.h"
 
-enum kind { ARRIVES, BEGINS, PROTECTED, ENDS, PAUSED, PAUSE_FAILED, SUSPENDED, RETURNS, EVICTED };
+#define PARK_US 100000 /* the daemon's wait for the end of an iteration, before it offloads */
+
+enum kind {
+    ARRIVES,
+    BEGINS,
+    PROTECTED,
+    ENDS,
+    PARKED,
+    PAUSED,
+    PAUSE_FAILED,
+    SUSPENDED,
+    RETURNS,
+    EVICTED
+};
 
 struct event {
     int64_t at;
@@ -37,6 +52,7 @@ struct sim {
     struct processes processes;
     bool shares_gpus;
     bool preempts;    /* as the daemon does, and not as a bound */
+    bool has_demands; /* some kernel may have to free memory */
     bool has_started; /* the cell that is being submitted */
     uint64_t pauses;
     double saving; /* device-microseconds, which the scheduler counts as used */
@@ -123,14 +139,37 @@ static void change_speed(struct sim *s, uint32_t cell, uint32_t speed)
         plan_end(s, cell);
 }
 
-static void evict(struct sim *s, uint32_t kernel)
+/* Offloads what the scheduler asks of a kernel. An idle one that cannot do so leaves its GPU. */
+static void evict(struct sim *s, uint32_t cell)
 {
+    uint32_t kernel = kernel_for(s, cell);
     struct process *p = &s->processes.items[kernel];
     if (p->evicted_at)
         return;
-    p->evicted_at = s->now + processes_evict(&s->processes, kernel) + 1;
-    s->result->evictions++;
-    plan(s, p->evicted_at, EVICTED, (uint32_t)(p->cell - s->t->cells));
+    int64_t cost = processes_offload(&s->processes, kernel, sched_keep_share(s->sched, kernel));
+    if (cost < 0)
+        cost = processes_evict(&s->processes, kernel);
+    s->result->evictions += !p->is_pausing;
+    p->evicted_at = s->now + cost + 1;
+    plan(s, p->evicted_at, EVICTED, cell);
+}
+
+/* A demand may grow with any call of the scheduler, which does not announce that. */
+static void serve_demands(struct sim *s)
+{
+    s->has_demands = false;
+    for (uint32_t kernel = 0; kernel < s->processes.count; kernel++) {
+        const struct trace_cell *c = s->processes.items[kernel].cell;
+        if (c && sched_demand(s->sched, kernel) == SCHED_DEMAND_RELEASE) {
+            s->has_demands = true;
+            evict(s, (uint32_t)(c - s->t->cells));
+        }
+    }
+}
+
+static bool can_offload(const struct sim *s, uint32_t cell)
+{
+    return s->runs[cell].share && costs_can_offload(&s->conf->model, &s->t->cells[cell]);
 }
 
 static void preempt(struct sim *s, const struct sched_action *a, uint32_t cell)
@@ -142,6 +181,9 @@ static void preempt(struct sim *s, const struct sched_action *a, uint32_t cell)
         s->saving += (double)cost * held / SCHED_WHOLE;
         s->result->suspensions++;
         plan(s, s->now + cost, SUSPENDED, cell);
+    } else if (can_offload(s, cell)) {
+        s->processes.items[a->kernel].is_pausing = true;
+        plan(s, s->now + PARK_US, PARKED, cell);
     } else {
         int64_t cost = processes_swap_out(&s->processes, a->kernel);
         if (cost < 0) {
@@ -157,8 +199,7 @@ static void preempt(struct sim *s, const struct sched_action *a, uint32_t cell)
 static void act(void *arg, const struct sched_action *a)
 {
     struct sim *s = arg;
-    if (a->act == SCHED_EVICT)
-        evict(s, a->kernel);
+    s->has_demands |= a->act == SCHED_EVICT;
     if (a->cell == SCHED_NONE)
         return;
     /* a cell may start before sched_submit() has told its number */
@@ -229,8 +270,17 @@ static void describe(struct sim *s, uint32_t cell, uint64_t movable)
         .elastic = share > 0, .movable = movable, .handover_us = c->pause + c->resume};
     if (share)
         traits.handover_us = processes_handover(&s->processes, share);
-    if (!costs_can_checkpoint(&s->conf->model, &s->t->cells[cell]))
+    if (can_offload(s, cell)) {
+        traits.context = processes_share(&s->processes, s->conf->model.context);
+        traits.unmovable = MIN(traits.context, share);
+        traits.offload_us = 2 * processes_copy_time(&s->processes, share - traits.unmovable);
+    }
+    if (!costs_can_checkpoint(&s->conf->model, &s->t->cells[cell])) {
         traits.eviction = SCHED_EVICTION_COSTLY;
+        traits.residue = traits.unmovable;
+    }
+    if (traits.residue)
+        traits.handover_us = traits.offload_us;
     if (s->shares_gpus || s->preempts)
         sched_describe(s->sched, s->now, kernel_for(s, cell), &traits);
 }
@@ -241,11 +291,9 @@ static struct sched_need prepare_request(struct sim *s, uint32_t cell)
     const struct trace_cell *c = &s->t->cells[cell];
     struct cell_run *r = &s->runs[cell];
     struct sched_need need = c->need;
-    int64_t capacity = s->conf->gpu_memory;
     r->speed = SCHED_WHOLE;
     if (s->shares_gpus && c->gpu_memory && need.devices == 1 && need.share == SCHED_WHOLE) {
-        int64_t bytes = c->gpu_memory < capacity ? c->gpu_memory : capacity;
-        r->share = (uint32_t)((bytes * SCHED_WHOLE + capacity - 1) / capacity);
+        r->share = processes_share(&s->processes, c->gpu_memory);
         need.share = r->share;
     }
     describe(s, cell, 0);
@@ -312,7 +360,11 @@ static void arrives(struct sim *s, uint32_t cell)
     r->submitted = s->now;
     r->began = r->ended = -1;
     s->runs[cell].left = c->length;
-    submit(s, cell);
+    const struct process *p = &s->processes.items[s->kernels[c->session]];
+    if (p->share && p->place == PROCESS_EXITED)
+        plan(s, MAX(s->now, p->evicted_at) + s->conf->costs.restore, RETURNS, cell);
+    else
+        submit(s, cell);
 }
 
 static void offer(struct sim *s, uint32_t cell)
@@ -335,10 +387,23 @@ static void begins(struct sim *s, uint32_t cell)
             plan(s, s->now + protect, PROTECTED, cell);
     }
     sched_began(s->sched, s->now, r->number);
-    sched_set_preemptible(s->sched, r->number, costs_can_checkpoint(&s->conf->model, c));
+    sched_set_preemptible(s->sched, r->number,
+                          costs_can_checkpoint(&s->conf->model, c) || can_offload(s, cell));
     plan_end(s, cell);
     if (r->is_protected)
         offer(s, cell);
+}
+
+static void finish_pause(struct sim *s, uint32_t cell)
+{
+    struct process *p = &s->processes.items[kernel_for(s, cell)];
+    uint32_t kept = p->place == PROCESS_RESIDENT ? p->share - p->offloaded : 0;
+    p->is_pausing = false;
+    if (!kept &&
+        s->t->cells[cell].need.devices == 1) /* the driver can restore it on any GPU of its node */
+        describe(s, cell, UINT64_MAX);
+    processes_paused(&s->processes, kernel_for(s, cell));
+    sched_offloaded(s->sched, s->now, s->runs[cell].number, kept);
 }
 
 static void finish_eviction(struct sim *s, uint32_t cell)
@@ -347,15 +412,12 @@ static void finish_eviction(struct sim *s, uint32_t cell)
     if (p->evicted_at != s->now) /* it has been given its GPU again, or closed */
         return;
     p->evicted_at = 0;
-    sched_left(s->sched, s->now, kernel_for(s, cell));
-}
-
-static void finish_pause(struct sim *s, uint32_t cell)
-{
-    if (s->t->cells[cell].need.devices == 1) /* the driver can restore it on any GPU of its node */
-        describe(s, cell, UINT64_MAX);
-    processes_paused(&s->processes, kernel_for(s, cell));
-    sched_paused(s->sched, s->now, s->runs[cell].number);
+    if (p->is_pausing)
+        finish_pause(s, cell);
+    else if (p->place == PROCESS_RESIDENT)
+        sched_shrink(s->sched, s->now, kernel_for(s, cell), p->share - p->offloaded);
+    else
+        sched_left(s->sched, s->now, kernel_for(s, cell));
 }
 
 static void fail_pause(struct sim *s, uint32_t cell)
@@ -400,6 +462,7 @@ static void happens(struct sim *s, const struct event *e)
                                                                [BEGINS] = begins,
                                                                [PROTECTED] = offer,
                                                                [ENDS] = ends,
+                                                               [PARKED] = evict,
                                                                [PAUSED] = finish_pause,
                                                                [PAUSE_FAILED] = fail_pause,
                                                                [SUSPENDED] = finish_suspension,
@@ -462,6 +525,8 @@ static void step(struct sim *s, bool timer)
         struct event ev = next(s);
         happens(s, &ev);
     }
+    if (s->has_demands)
+        serve_demands(s);
     if (s->conf->clock_us) {
         int64_t took = s->conf->clock_us() - from;
         s->result->took[took < SIM_SLOW ? took : SIM_SLOW]++;
