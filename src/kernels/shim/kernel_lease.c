@@ -233,11 +233,8 @@ static void on_loan(void *arg, enum loan_event what)
 /* For `reitos usage`. */
 static void note_use(struct kernel *k, struct loan_usage usage)
 {
-    if (usage.granted_us)
-        gpu_tenant_log_usage(&k->gpu, &usage, k->execution_count,
-                             usage.implicit ? usage.held_us : k->lease->run_us);
-    else
-        gpu_tenant_log_usage(&k->gpu, &usage, 0, 0); /* an abandoned wait */
+    int64_t cell = usage.granted_us ? k->execution_count : 0; /* an abandoned wait ran none */
+    gpu_tenant_log_usage(&k->gpu, &usage, cell, usage.implicit ? usage.held_us : k->lease->run_us);
 }
 
 static void give_back(struct kernel *k)

@@ -105,11 +105,6 @@ static json_t *running_shares(const struct broker *b)
     return shares;
 }
 
-static uint64_t reserved_for_others(const struct broker *b, const struct account *account)
-{
-    return b->pool_ops ? b->pool_ops->reserved_for_others(b, account) : 0;
-}
-
 void status_send_capacity(struct broker *b, struct broker_client *only)
 {
     autojson json_t *room = lend_room(b->lend);
@@ -132,8 +127,9 @@ void status_send_capacity(struct broker *b, struct broker_client *only)
         json_object_set(client->capacity, "running", running);
         json_object_set_new(client->capacity, "memory", memory_of_others(client));
         /* Processes avoid and leave a GPU of another user as they do one that is detached. */
-        uint64_t leaving =
-            hotplug_leaving_devices(b->lend) | reserved_for_others(b, client->account);
+        uint64_t leaving = hotplug_leaving_devices(b->lend);
+        if (b->pool_ops)
+            leaving |= b->pool_ops->reserved_for_others(b, client->account);
         if (leaving)
             json_object_set_new(client->capacity, "leaving", json_integer((json_int_t)leaving));
         if (!json_equal(previous, client->capacity))

@@ -24,34 +24,31 @@ static const char *suspension_name(const struct loan *loan)
 
 static json_t *loan_model(struct lend *l, const struct loan *loan)
 {
+    const struct loan_status *s = loan_status(loan);
     char text[NEED_TEXT_MAX], request[NEED_TEXT_MAX];
     local_describe_request(l, loan, request);
     json_t *cores = json_array();
-    for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
-        json_array_append_new(cores, json_integer(loan_status(loan)->cores[i]));
-    int64_t since =
-        loan_status(loan)->granted_us ? loan_status(loan)->granted_us : loan_status(loan)->asked_us;
+    for (uint32_t i = 0; i < s->ncores; i++)
+        json_array_append_new(cores, json_integer(s->cores[i]));
+    int64_t since = s->granted_us ? s->granted_us : s->asked_us;
     static const char *const states[] = {"", "waits", "runs", "paused"};
-    const char *state =
-        loan->rests && loan_state(loan) == LOAN_HAS ? "idle" : states[loan_state(loan)];
+    const char *state = loan->rests && s->state == LOAN_HAS ? "idle" : states[s->state];
     int64_t left = loan->hold_until_us - sys.mono_us();
     char until[SYS_TIME_MAX] = "";
     if (left > 0)
         sys_time_iso(sys.wall_us() + left, until);
     autofree char *why = residency_describe_wait(l, loan);
+    int64_t lost_us = loan_usage(loan).paused_us + loan->delayed_us;
     json_t *model = json_pack(
-        "{s:s,s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I}", "kernel", loan->kernel, "request",
-        request, "user", loan->user, "why", why, "need", need_text(&loan->need, text), "state",
-        state, "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
-        loan_state(loan) == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores", cores,
-        "before", (json_int_t)(loan_state(loan) == LOAN_WAITS ? lend_place(l, loan) : 0));
+        "{s:s,s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I,s:s*,s:f}", "kernel", loan->kernel,
+        "request", request, "user", loan->user, "why", why, "need", need_text(&loan->need, text),
+        "state", state, "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
+        s->state == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores", cores, "before",
+        (json_int_t)(s->state == LOAN_WAITS ? lend_place(l, loan) : 0), "suspension",
+        suspension_name(loan), "lost_seconds", (double)lost_us / 1e6);
     int64_t wait_s = local_expected_wait_s(l, loan);
     if (wait_s >= 0)
         json_object_set_new(model, "starts_in", json_integer(wait_s));
-    int64_t lost_us = loan_usage(loan).paused_us + loan->delayed_us;
-    json_object_set_new(model, "lost_seconds", json_real((double)lost_us / 1e6));
-    if (suspension_name(loan))
-        json_object_set_new(model, "suspension", json_string(suspension_name(loan)));
     return model;
 }
 

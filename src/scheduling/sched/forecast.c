@@ -33,7 +33,8 @@ static int64_t gone_at(const struct sched *s, const struct cell *requester, cons
 }
 
 /* Returns whether the request fits beside the cells that remain at `time`. Idle tenants are assumed
- * to leave. `next` becomes the time of the next departure after that. */
+ * to leave, unless that takes an exit whose duration is unknown. `next` becomes the time of the
+ * next departure after that. */
 static bool fits_at(const struct sched *s, const struct cell *requester, struct node *n,
                     int64_t time, int64_t *next)
 {
@@ -50,6 +51,15 @@ static bool fits_at(const struct sched *s, const struct cell *requester, struct 
         place_add(&host, &c->need);
         for (uint64_t rest = c->devices; rest; rest &= rest - 1)
             taken[__builtin_ctzll(rest)] += c->need.share;
+    }
+    list_foreach(it, &n->residents)
+    {
+        const struct kernel *k = container_of(it, struct kernel, resident);
+        bool is_cheap = k->tenant.eviction == SCHED_EVICTION_CHEAP;
+        if (k->cell == requester || k->tenant.exit == SCHED_EXIT_READY)
+            continue;
+        for (uint64_t rest = k->left; rest; rest &= rest - 1)
+            taken[__builtin_ctzll(rest)] += is_cheap ? k->tenant.residue : k->left_share;
     }
     uint32_t share = cell_wanted_share(requester);
     uint32_t devices = 0;

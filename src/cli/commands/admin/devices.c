@@ -114,22 +114,16 @@ static void print_site(const json_t *site)
                json_get_str(site, "reason", ""));
 }
 
-static const char *residency_of(const json_t *tenant)
-{
-    const char *state = json_get_str(tenant, "state", "");
-    if (!strcmp(state, "resident"))
-        return json_get_bool(tenant, "running", 0) ? "resident, running" : "resident, idle";
-    return strcmp(state, "swapped") == 0 ? "swapped out" : state;
-}
-
 /* The caller frees the result. */
 static char *describe_residency(const json_t *tenant)
 {
+    const char *state = json_get_str(tenant, "state", "");
     long long mib = json_get_int(tenant, "offloaded", 0) >> 20;
-    if (!mib)
-        return xstrdup(residency_of(tenant));
-    bool is_paused = !strcmp(json_get_str(tenant, "state", ""), "paused");
-    return xasprintf("%s%lld MiB offloaded", is_paused ? "paused, " : "", mib);
+    if (mib)
+        return xasprintf("%s%lld MiB offloaded", strcmp(state, "paused") ? "" : "paused, ", mib);
+    if (!strcmp(state, "resident"))
+        state = json_get_bool(tenant, "running", 0) ? "resident, running" : "resident, idle";
+    return xstrdup(strcmp(state, "swapped") == 0 ? "swapped out" : state);
 }
 
 static void print_tenants(struct cli *c, const json_t *answer, const json_t *kernels)
