@@ -300,7 +300,7 @@ void kernel_gpu_cell_started(struct kernel *k)
     k->gpu_use->last_cell_us = sys.mono_us();
     k->gpu_use->relocating = k->gpu_use->was_evicted = k->is_probed = false;
     if (k->gpu.waiting_us)
-        gpu_tenant_wake(&k->gpu); /* its delay is over */
+        gpu_tenant_wake(&k->gpu);                     /* its delay is over */
     k->loan.user = json_get_str(k->spec, "user", ""); /* queries report its limits */
     autofree char *notice = STEAL(k->gpu_use->notice);
     if (!notice && k->loan.blocked)
