@@ -33,8 +33,8 @@ def test_a_waiting_cell_names_an_idle_hold_and_its_end(gpu_lab):
     cell = waiter.c.execute_async("cu.put(b'mine')")
     notice = await_notice(waiter, "is held by")
     name = getpass.getuser() if lab.broker else holder.name
-    found = re.search(rf"GPU 0 is held by {name} until (\d\d:\d\d) UTC \(%reitos hold\), although no cell runs\.",
-                      notice)
+    line = rf"GPU 0 is held by {name} until (\d\d:\d\d) UTC \(%reitos hold\), although no cell runs\."
+    found = re.search(line, notice)
     assert found and "Starts in" not in notice, notice
     [until] = [loan["until"] for loan in lab.json("devices")["loans"] if loan["until"]]
     assert found[1] == until[11:16]

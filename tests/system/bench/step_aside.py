@@ -54,7 +54,7 @@ def summarize(room):
     processes = {(outcome.cell.student, outcome.pid) for outcome in room.outcomes if outcome.pid}
     return {"cells": len(statuses), "finished": statuses.count("finished"),
             "errors": statuses.count("out of memory"),
-            "median": statistics.median(waits) if waits else None, "p95": percentile(waits, 95) if waits else None,
+            "median": statistics.median(waits) if waits else None, "p95": percentile(waits, 95),
             "losses": sorted(room.measure_loss(steps) for steps in room.steps),
             "restarts": len(processes) - len({student for student, _ in processes})}
 
@@ -63,7 +63,8 @@ def write_trace(room):
     """Returns the room's cells as a trace. Each notebook stays open until the trainings have ended."""
     workload = room.workload
     seconds = workload.head_s + workload.seconds
-    rows = [f"training{i},0,{seconds},1,{mib + workload.context_mib},1," for i, mib in enumerate(room.training_mib)]
+    rows = [f"training{i},0,{seconds},1,{mib + workload.context_mib},1,"
+            for i, mib in enumerate(room.training_mib)]
     preemption = "" if workload.students_offload else "never"
     rows += [f"{c.student},{c.due_s:.3f},{c.seconds:.3f},1,{c.mib + workload.context_mib},1,{preemption}"
              for c in sorted(outcome.cell for outcome in room.outcomes)]
@@ -116,8 +117,8 @@ def run_together(variations, args):
         rooms = {}
         for variation in variations:
             build = Path(args.baseline[1]).resolve() if "-old" in variation else BUILD
-            rooms[variation] = Room(stack, choose_workload(variation, args), build, can_pause="-pause" in variation,
-                                    is_managed="-unmanaged" not in variation)
+            rooms[variation] = Room(stack, choose_workload(variation, args), build,
+                                    can_pause="-pause" in variation, is_managed="-unmanaged" not in variation)
             started = time.monotonic()
             rooms[variation].prepare()
             print(f"{variation}: prepared in {time.monotonic() - started:.0f} s", file=sys.stderr)
@@ -156,7 +157,7 @@ def format_report(result):
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("groups", nargs="*", metavar="VARIATION[+VARIATION...]",
-                        help=f"those joined by + run at the same time; by default, all of {', '.join(VARIATIONS)}")
+                        help=f"those joined by + run at once; by default, all of {', '.join(VARIATIONS)}")
     parser.add_argument("--baseline", nargs=2, metavar=("NAME", "BUILD"), help="the build folder for `-old`")
     parser.add_argument("--seconds", type=int, help="the length of a class")
     parser.add_argument("--head", type=int, help="the seconds for which the trainings run before the class")

@@ -32,7 +32,7 @@ GRACE_S = 60  # for cells that still wait when the class ends
 
 @dataclass(frozen=True)
 class Workload:
-    """Sizes are those on the doubles. Each of their bytes stands for `scale` bytes, and takes as long to copy."""
+    """Sizes are those on the doubles, where a byte stands for `scale` bytes, and takes as long to copy."""
 
     scale: int
     gpu_mib: int
@@ -92,7 +92,8 @@ def make_class() -> Workload:
         students=30, model_mib=(8, 16), period_s=50, seconds=200, head_s=40,
         launch_ms=0, students_offload=False, exit_ms=500, restart_ms=300,
         options={"preload": "numpy", "spares": 0, "autosave_interval": 10},
-        training_setup="counter = torch.tensor(0).cuda(); weights = torch.randint(1 << 62, (238, 1 << 17)).cuda()",
+        training_setup="counter = torch.tensor(0).cuda()\n"
+                       "weights = torch.randint(1 << 62, (238, 1 << 17)).cuda()",
         training_step=COUNT_STEP + """
     weights[step % 238].copy_(weights[step % 238].cpu() + 1)
     time.sleep(0.2)""",
@@ -124,7 +125,8 @@ def draw_cells(workload: Workload, seed: int) -> list[Cell]:
     for student in range(workload.students):
         mib = rng.randint(*workload.model_mib)
         for _ in range(max(1, round(workload.seconds / workload.period_s))):
-            cells.append(Cell(workload.head_s + rng.uniform(0, workload.seconds), student, rng.uniform(*CELL_S), mib))
+            due_s = workload.head_s + rng.uniform(0, workload.seconds)
+            cells.append(Cell(due_s, student, rng.uniform(*CELL_S), mib))
     return sorted(cells)
 
 
@@ -194,9 +196,10 @@ class Room:
         """Starts all kernels, and lets them import."""
         self.daemon.start()
         with ThreadPoolExecutor(2) as pool:
-            self.trainers = list(pool.map(lambda i: self.open_notebook("training", i, "import torch"), range(GPUS)))
-            self.students = list(pool.map(lambda i: self.open_notebook("student", i, self.workload.student_setup),
-                                          range(self.workload.students)))
+            trainers = pool.map(lambda i: self.open_notebook("training", i, "import torch"), range(GPUS))
+            students = pool.map(lambda i: self.open_notebook("student", i, self.workload.student_setup),
+                                range(self.workload.students))
+            self.trainers, self.students = list(trainers), list(students)
 
     def train(self, notebook):
         code = (f"for step in range(10**6):\n    {self.workload.training_step}\n"

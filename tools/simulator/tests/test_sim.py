@@ -44,8 +44,9 @@ def test_what_it_finds(cli):
 
 def test_sharing_by_memory(cli):
     """Two cells of 4 GiB split a GPU's time. One of 14 GiB swaps both out, at 0.3 s per GiB."""
-    (cli.work / "work.csv").write_text("session,start_s,duration_s,gpus,gpu_memory_mib\na,0,10,1,4096\n"
-                                       "b,0,10,1,4096\nc,100,10,1,14336\na,200,1,1,4096\nb,300,1,1,4096\n")
+    (cli.work / "work.csv").write_text(
+        "session,start_s,duration_s,gpus,gpu_memory_mib,preemption\na,0,10,1,4096,both\nb,0,10,1,4096,both\n"
+        "c,100,10,1,14336,both\na,200,1,1,4096,both\nb,300,1,1,4096,both\n")
     run = ("sim", "--trace", "work.csv", "--hosts", 1, "--gpus", 1, "--policy", "interactive")
     [shared], [exclusive] = cli.json(*run, "--gpu-memory", "16G", "--out", "out"), cli.json(*run)
     assert exclusive["delay_s"]["max"] == pytest.approx(10.04) and "evictions" not in exclusive
@@ -66,8 +67,8 @@ def test_preemption(cli, policy, delay):
 @pytest.mark.parametrize(("start", "delay"), [(100, 0.3), (400, 6 * 0.3)])
 def test_a_large_tenant_is_spared_until_it_has_been_idle_for_long(cli, start, delay):
     (cli.work / "work.csv").write_text(
-        "session,start_s,duration_s,gpus,gpu_memory_mib\nlarge,0,1,1,6144\nsmall,10,1,1,1024\n"
-        f"new,{start},1,1,2048\nlarge,900,1,0,0\nsmall,900,1,0,0\n")
+        "session,start_s,duration_s,gpus,gpu_memory_mib,preemption\nlarge,0,1,1,6144,both\n"
+        f"small,10,1,1,1024,both\nnew,{start},1,1,2048,both\nlarge,900,1,0,0,both\nsmall,900,1,0,0,both\n")
     [row] = cli.json("sim", "--trace", "work.csv", "--hosts", 1, "--gpus", 1, "--gpu-memory", "8G",
                      "--policy", "interactive")
     assert row["evictions"] == 1 and row["delay_s"]["max"] == pytest.approx(delay + 0.02, abs=0.001)

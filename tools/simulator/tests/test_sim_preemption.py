@@ -121,8 +121,8 @@ def test_only_the_missing_memory_of_a_training_is_offloaded(cli):
     """Beside 23 GiB on a GPU of 24, a cell of 2 GiB lacks one. That takes 0.1 s each way, and parking 0.1 s."""
     (cli.work / "lab.csv").write_text("session,start_s,duration_s,gpus,gpu_memory_mib\n"
                                       "training,0,200,1,23552\nstudent,100,1,1,2048\n")
-    cli.json("sim", "--trace", "lab.csv", "--hosts", 1, "--gpus", 1, "--gpu-memory", "24G", "--checkpoints", "off",
-             "--policy", "interactive", "--out", "out")
+    cli.json("sim", "--trace", "lab.csv", "--hosts", 1, "--gpus", 1, "--gpu-memory", "24G",
+             "--checkpoints", "off", "--policy", "interactive", "--out", "out")
     training, student = csv.DictReader((cli.work / "out/cells-interactive-1.csv").read_text().splitlines())
     assert float(student["began_s"]) == pytest.approx(100.22, abs=0.01)
     assert float(training["ended_s"]) == pytest.approx(201.36, abs=0.02)
