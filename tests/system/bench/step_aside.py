@@ -11,6 +11,7 @@ import csv
 import dataclasses
 import itertools
 import json
+import math
 import os
 import shutil
 import statistics
@@ -23,7 +24,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 from daemon import BUILD
-from figures import format_machine, percentile
+from figures import format_machine
 from page import write_block
 from servers import REPO, machine
 from step_aside_room import COPY_MS_PER_GIB, DRIVER_MS_PER_GIB, GPUS, Room, draw_cells, make_class, make_lab
@@ -47,6 +48,11 @@ def choose_workload(variation, args):
                                head_s=args.head or workload.head_s)
 
 
+def find_p95(waits):
+    """Returns the nearest rank, also for the few cells of a short class. The report shows their number."""
+    return sorted(waits)[math.ceil(len(waits) * 0.95) - 1] if waits else None
+
+
 def summarize(room):
     """A cell that still waits at the end counts with its wait so far. One that fails has no wait."""
     waits = [outcome.wait_s for outcome in room.outcomes if outcome.status != "out of memory"]
@@ -54,7 +60,7 @@ def summarize(room):
     processes = {(outcome.cell.student, outcome.pid) for outcome in room.outcomes if outcome.pid}
     return {"cells": len(statuses), "finished": statuses.count("finished"),
             "errors": statuses.count("out of memory"),
-            "median": statistics.median(waits) if waits else None, "p95": percentile(waits, 95),
+            "median": statistics.median(waits) if waits else None, "p95": find_p95(waits),
             "losses": sorted(room.measure_loss(steps) for steps in room.steps),
             "restarts": len(processes) - len({student for student, _ in processes})}
 
@@ -90,7 +96,7 @@ def simulate(variation, room):
              for cell, row in zip(cells, results[GPUS:-workload.students], strict=True)]
     lost = [float(row["ended_s"]) - workload.head_s - workload.seconds for row in results[:GPUS]]
     return {"cells": len(waits), "finished": len(waits), "errors": 0, "median": statistics.median(waits),
-            "p95": percentile(waits, 95), "losses": sorted(seconds / workload.seconds for seconds in lost),
+            "p95": find_p95(waits), "losses": sorted(seconds / workload.seconds for seconds in lost),
             "restarts": "-"}
 
 
