@@ -327,3 +327,10 @@ def test_batch_notebook_is_verified_after_sigterm(runs):
     assert steps[:4] + steps[-16:] == ALL_STEPS  # some further steps lie between, as after a crash
     assert steps_in((runs.work / "log").read_text()) == ALL_STEPS
     assert VERIFIED in json.dumps(cell)
+
+
+def test_looking_for_connections_leaves_a_socket_blocking(runs):
+    library = ("import os, socket\npair = socket.socketpair()\nsocket.setdefaulttimeout(30)\n"
+               "def check(): assert os.get_blocking(pair[0].fileno())\n")
+    (runs.home / "site-packages/client.py").write_text(library)
+    assert runs.stop(program("client.check()", "import client")) == ALL_STEPS[:12]

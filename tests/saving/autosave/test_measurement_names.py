@@ -6,7 +6,7 @@ import pytest
 from cli import BUILD
 
 sys.path.insert(0, str(BUILD / "python"))
-from reitos.state.common.measurements import MEASUREMENT
+from reitos.state.common.measurements import MEASUREMENT, is_timing
 
 
 @pytest.mark.parametrize("text", [
@@ -22,3 +22,8 @@ def test_measurement(text):
     "endurance", "items", "x_t", "memorized", "step 3 sector 0.5", "train/score"])
 def test_result(text):
     assert not MEASUREMENT.search(text)
+
+
+def test_a_tracker_drops_only_what_is_surely_a_timing():
+    assert all(map(is_timing, ["step_time", "speed/samples_per_second", "train_runtime", "latency_ms"]))
+    assert not any(map(is_timing, ["eval/max_speed", "memory", "eta", "val/t", "sentiment"]))

@@ -126,7 +126,7 @@ class WrittenFiles:
         self.is_mirrored = False  # see reitos.carry
         self.arrived_ns: int | None = None  # when the mirror brought the files of that savepoint, if it did
         self.unlike_mirror: set[str] | None = None  # if it is another disk's: its files that differ here
-        self._pid, self._lock = os.getpid(), threading.RLock()
+        self._pid, self.lock = os.getpid(), threading.RLock()
         self._is_inside = False  # the thread that holds the lock writes files of its own
         self._folder = ""  # of the running cell's logs
         self._space = UndoSpace(glob.escape(self._root) + "/*/*")
@@ -201,9 +201,11 @@ class WrittenFiles:
                     continue
                 self._record(Change(events.REMOVE, path))
                 os.unlink(path)
-                if original and original.copy:
-                    shutil.copyfile(os.path.join(log.folder, kept), path)
-                    os.chmod(path, original.node.mode)
+                if original and original.copy:  # a copy that fails or is killed must not look whole
+                    partial = f"{path}.reitos-{self._pid}"
+                    shutil.copyfile(os.path.join(log.folder, kept), partial)
+                    os.chmod(partial, original.node.mode)
+                    os.replace(partial, path)
                 elif kept:
                     os.link(os.path.join(log.folder, kept), path)
 
@@ -217,7 +219,7 @@ class WrittenFiles:
     @contextlib.contextmanager
     def unobserved(self) -> Iterator[None]:
         """Holds the lock. What this thread writes in the context is not the cell's output."""
-        with self._lock:
+        with self.lock:
             was_inside, self._is_inside = self._is_inside, True
             try:
                 yield
@@ -399,7 +401,7 @@ class WrittenFiles:
         if os.getpid() != self._pid:
             journal.note_workers_event(event, args)
             return
-        with self._lock:
+        with self.lock:
             if self._is_inside:
                 return
             self._is_inside = True
@@ -429,7 +431,7 @@ class WrittenFiles:
         """Gives the readers what a thread or an exit handler writes after its cell."""
         if os.getpid() != self._pid:
             return
-        with self._lock, contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path
+        with self.lock, contextlib.suppress(OSError, ValueError, TypeError):  # the call reports a bad path
             for change in () if self._is_inside else events.changes_of(event, args):
                 self._paths.announce(change.target or change.path, is_certain=bool(change.target))
 
@@ -671,7 +673,7 @@ class WrittenFiles:
             self._logs.apply(UndoLog.note_other_writer, os.path.realpath(path))
 
     def _set_heartbeat(self) -> None:
-        with self._lock:
+        with self.lock:
             if self._heartbeat_is_set:
                 return
             if self._logs or (self._is_watching and (self._space.others_bytes or self._later.is_active)):
@@ -679,7 +681,7 @@ class WrittenFiles:
                 self._timer.call_soon(self._timer.call_later, HEARTBEAT_S, self._on_heartbeat)
 
     def _on_heartbeat(self) -> None:
-        if not self._lock.acquire(blocking=False):  # this thread also sends the kernel's output
+        if not self.lock.acquire(blocking=False):  # this thread also sends the kernel's output
             self._timer.call_later(HEARTBEAT_S, self._on_heartbeat)
             return
         try:
@@ -703,7 +705,7 @@ class WrittenFiles:
                 self._just_changed.clear()
                 self._recorded.clear()
         finally:
-            self._lock.release()
+            self.lock.release()
 
     def _close_except(self, log: UndoLog, paths: set[str]) -> None:
         if not any(map(log.is_led_by, self._logs)):

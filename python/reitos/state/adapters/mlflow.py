@@ -19,7 +19,7 @@ from typing import Any
 
 from reitos.adapters import Adapter
 from reitos.patches import patching
-from reitos.state.common.measurements import MEASUREMENT
+from reitos.state.common.measurements import is_timing
 from reitos.state.common.notices import warned
 from reitos.wording.messages import message
 
@@ -82,7 +82,7 @@ def take_equal_row(store: Any, run_id: str, row: Any) -> Any:
     for index, old in enumerate(candidates):
         is_equal = repr(float(old.value)) == repr(float(row.value))  # also for NaN
         # A history does not say which logged model a row belongs to.
-        if (is_equal or MEASUREMENT.search(row.key)) and not row.model_id:
+        if (is_equal or is_timing(row.key)) and not row.model_id:
             return candidates.pop(index)
     if candidates and run_id not in _reported:
         _reported.add(run_id)

@@ -23,7 +23,7 @@ from reitos.adapters import Adapter
 from reitos.state.adapters import _wandb_files as files
 from reitos.state.adapters import _wandb_versions as versions
 from reitos.state.common import departure, native_files
-from reitos.state.common.measurements import MEASUREMENT
+from reitos.state.common.measurements import is_timing
 from reitos.state.common.notices import warned
 from reitos.state.common.plain_data import plain
 from reitos.state.objects.field_rules import FieldRule
@@ -381,7 +381,7 @@ class Repetition:
         values = {item.key: json.loads(item.value_json) for item in request.item if item.key != "_timestamp"}
         for path, value in files.flatten(values).items():
             is_equal = (path, value) in earlier.items()  # also for NaN, of which json has one object
-            if not is_equal and not (path in earlier and MEASUREMENT.search(path[-1])):
+            if not is_equal and not (path in earlier and is_timing(path[-1])):
                 return False
         note_row(None, self.interface, request)
         self.run.summary.update(values)

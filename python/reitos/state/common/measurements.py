@@ -19,3 +19,9 @@ MEASUREMENT = re.compile(r"""
     | (/|\d[ ]?|_per_)s\b  # as in "it/s"
     | (?<![\w'])t\b  # the seconds of an episode in Gymnasium
 """, re.VERBOSE)
+AMBIGUOUS = re.compile(r"speed|eta|mem|util|t$", re.IGNORECASE)  # these also name what a program simulates
+
+
+def is_timing(name: str) -> bool:
+    """Returns whether the name is surely that of a measurement, so that another value may be dropped silently."""
+    return any(not AMBIGUOUS.match(found[0]) for found in MEASUREMENT.finditer(name))

@@ -22,7 +22,7 @@ from reitos import _state
 from reitos.state.common import departure, descriptor_origins
 from reitos.state.daemon import sender
 from reitos.state.idling.os_resources import QUIET_DEVICES, Census
-from reitos.state.idling.sockets import TCP_CLOSED, describe_end, is_gpu_socket
+from reitos.state.idling.sockets import TCP_CLOSED, describe_end, duplicate, is_gpu_socket, is_stream
 from reitos.state.objects import http_pools, progress_bars, workers
 from reitos.state.objects.parts import waits_for_work
 from reitos.state.process import modules
@@ -145,14 +145,14 @@ class Activity(ProcessActivity):
         return list(dict.fromkeys(found.values()))[:SHOWN_MAX]
 
     def connection(self, fd: int) -> str | None:
-        with socket.socket(fileno=os.dup(fd)) as s:
+        with duplicate(fd) as s:
             ends = [describe_end(s.getsockname), describe_end(s.getpeername)]
             if s.family == socket.AF_UNIX:
                 own = any(e.startswith(f"{self.app.ip}-") or is_gpu_socket(e) for e in ends if e)
                 return None if own or ends == ["", ""] else f"socket open: {ends[1] or ends[0]}"
             if s.family not in (socket.AF_INET, socket.AF_INET6):
                 return None
-            if s.type == socket.SOCK_STREAM:
+            if is_stream(s):
                 if s.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
                     return f"listening socket: {ends[0]}"
                 if s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] in TCP_CLOSED:

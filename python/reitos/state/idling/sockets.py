@@ -42,6 +42,18 @@ def is_gpu_socket(address: str) -> bool:
     return bool(DRIVER_SOCKETS.fullmatch(address)) or address in (mps, os.environ.get("REITOS_GATE_SOCKET"))
 
 
+def duplicate(fd: int) -> socket.socket:
+    """Returns another handle on a socket, to ask about it. Its attribute `type` is wrong. Raises OSError.
+
+    Without the flag, socket.setdefaulttimeout() would make the program's own descriptor non-blocking.
+    """
+    return socket.socket(type=socket.SOCK_NONBLOCK, fileno=os.dup(fd))
+
+
+def is_stream(connection: socket.socket) -> bool:
+    return connection.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM
+
+
 def describe_end(ask: Callable[[], Any]) -> str:
     """Returns the result of getsockname() or getpeername() as text, which is empty without an address."""
     try:
@@ -71,7 +83,7 @@ def list_places() -> list[str]:
     places = []
     for fd, status in descriptor_origins.descriptors():
         if stat.S_ISSOCK(status.st_mode):
-            with socket.socket(fileno=os.dup(fd)) as connection:
+            with duplicate(fd) as connection:
                 places.append(_place_of(connection))
     return places
 
@@ -108,7 +120,7 @@ class Sockets:
         places = set()
         for fd, status in descriptor_origins.descriptors():
             if stat.S_ISSOCK(status.st_mode) and descriptor_origins.is_hosts(fd, status):
-                with socket.socket(fileno=os.dup(fd)) as listener:
+                with duplicate(fd) as listener:
                     if _is_listening(listener):
                         places.add(_place_of(listener))
         return places
@@ -120,7 +132,7 @@ class Sockets:
 
     def examine(self, fd: int) -> OpenSocket | None:
         """Describes the socket, or returns None if its end would lose nothing. Raises OSError."""
-        with socket.socket(fileno=os.dup(fd)) as connection:
+        with duplicate(fd) as connection:
             is_network = connection.family in NETWORKS
             if not is_network and connection.family != socket.AF_UNIX:
                 return None
@@ -132,7 +144,7 @@ class Sockets:
                 return OpenSocket(f"listening socket: {ours}", is_network)
             if _place_of(connection) in self._hosts_places:
                 return None
-            if is_network and connection.type == socket.SOCK_STREAM and _has_ended(connection):
+            if is_network and is_stream(connection) and _has_ended(connection):
                 return None
             if theirs:
                 is_claimed = self._leads_to_helper(connection) or fd in self.pooled

@@ -154,7 +154,9 @@ class Comparison:
                 return False
             return self._find_volatile().containers.isdisjoint(probe.words)
         is_result = self._is_result(difference)
-        if (is_result or probe.role == probes.OTHER) and MEASUREMENT.search(" ".join(probe.words)):
+        # In a loop that trains nothing, a number such as `car.speed` is the state itself.
+        is_new = probe.role == probes.OTHER and difference.baseline is None
+        if (is_result or is_new) and MEASUREMENT.search(" ".join(probe.words)):
             return False
         if is_result:
             is_field = bool(probe.keys) and probes.LAST not in probe.keys  # which any thread can reach

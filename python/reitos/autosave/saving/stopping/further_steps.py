@@ -33,7 +33,6 @@ import os
 import signal
 import stat
 import sys
-import threading
 import time
 import traceback
 from collections.abc import Callable
@@ -103,7 +102,6 @@ class FurtherSteps:
         self._asked_at = self._deadline = -math.inf  # monotonic
         self._seconds = 0.0  # for the steps
         self._pid = os.getpid()
-        self._ending = threading.RLock()
         self._held_files: set[str] | None = None  # open for writing at the savepoint; None before the steps
         self._guard = ctypes.CFUNCTYPE(None)(self._on_native_act)
 
@@ -201,7 +199,8 @@ class FurtherSteps:
         """Ends the process. Any other thread that calls it waits for that, and a nested call returns."""
         if os.getpid() != self._pid:
             return
-        with self._ending:
+        # A lock of our own could deadlock: a thread may get here while it holds this one, which _wind_up() needs.
+        with self._context.execution.files.lock:
             exit_process, self.exit = self.exit, None
             if not exit_process:
                 return
