@@ -313,6 +313,10 @@ void kernel_gpu_cell_ended(struct kernel *k)
 {
     end_wait(k);
     k->gpu_use->probe_timer = loop_timer_stop(k->gpu_use->probe_timer);
+    /* The cell may have closed its log. A GPU cell that is queued behind it comes before any probe,
+     * and would be kept off the GPU for a reason that has gone. */
+    if (!loan_status(&k->loan)->resident)
+        k->gpu.exit = SCHED_EXIT_SLOW;
     if (!kernel_keeps_state(k))
         k->gpu.exit = SCHED_EXIT_NEVER;
     else if (k->host->gpus->server)

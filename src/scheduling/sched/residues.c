@@ -102,14 +102,15 @@ static bool is_closed(const struct sched *s, const struct kernel *newcomer, uint
     uint32_t added = newcomer->tenant.context, contexts = 0, largest = 0;
     for (uint32_t i = 0; i < s->kernels.n; i++) {
         const struct kernel *k = s->kernels.items[i];
-        bool runs =
-            k->cell && k->devices & device && (k->cell->state != CELL_WAITS || k->absence.active);
+        bool has_lease = k->cell && k->cell->need.devices && k->cell->state != CELL_WAITS;
+        bool runs = k->devices & device && (has_lease || k->absence.active);
         uint32_t own = 0;
         if (residues_cannot_leave(k) && (runs || k->left & device))
             own = k->tenant.context;
         contexts += own;
-        if (runs && k->cell->need.share > own)
-            largest = MAX(largest, k->cell->need.share - own);
+        uint32_t share = k->cell ? k->cell->need.share : k->absence.share;
+        if (runs && share > own)
+            largest = MAX(largest, share - own);
         if (runs && k->tenant.context && !newcomer->devices) /* its own is only a guess so far */
             added = MIN(added, k->tenant.context);
     }

@@ -124,11 +124,11 @@ def test_unsaved_state_is_named(nb, name):
     assert notice in nb.shown(nb.run("pass", timeout=scaled(150)))
 
 
-def test_live_graph_yields_to_a_waiting_kernel_and_to_backward(nb):
+def test_live_graph_yields_to_a_request_for_other_devices_and_to_backward(nb):
     cells, check = HABITS["backward_in_next_cell"]
     nb.run("\n".join(cells), timeout=scaled(150))
     assert "out has an autograd graph" in nb.stays()
-    assert nb.text("import reitos.kernel.current as k; print(k.keeper.idle.reasons(wanted=True))") == "[]"
+    assert nb.text("import reitos.kernel.current as k; print(k.keeper.idle.reasons(True))") == "[]"
     assert nb.text(check) == "OK"
     nb.sleeps()
 

@@ -67,7 +67,7 @@ def nb(server, request):
 def test_unverified_type_keeps_its_properties_and_its_kernel_awake(nb):
     nb.run("import horns; band = [horns.Horn()]; band[0].volume, band[0].pitch = 11, 440.5")
     assert nb.stays() == "band (horns.Horn) has a native type that is not known to be restored exactly"
-    assert nb.text("import reitos.kernel.current as k; print(k.keeper.idle.reasons(wanted=True))") == "[]"
+    assert nb.text("import reitos.kernel.current as k; print(k.keeper.idle.reasons(True))") == "[]"
     crash(nb)
     notice = nb.shown(nb.run("pass"))
     assert "band (horns.Horn)" in notice and "Not restored" not in notice

@@ -90,10 +90,14 @@ def test_release_frees_an_unshared_gpu_unless_something_would_be_lost(gpu_lab):
         return status["report"].get("gpu_bytes")
 
     wait_until(lambda: read_gpu_bytes() == 24 << 20, "the status to show the memory")
+    process = notebook.text("import os; print(os.getpid())")
     refusal = notebook.collect(notebook.c.execute_async("%reitos release"))
     assert refusal.status == "error" and "file open for writing" in refusal.reply["evalue"]
     assert lab.cuda.used() > 24 << 20
     notebook.run("log.close()")
+    notebook.run("%reitos release\nlog = open('notes', 'a')")  # the rest of the cell counts too
+    notebook.run("log.write('kept'); log.close()")
+    assert notebook.text("import os; print(os.getpid())") == process
     assert "sleeps" in notebook.text("%reitos release")
     wait_until(lambda: notebook.model()["state"] == "asleep" and not lab.cuda.used(), "the memory to be free")
     assert notebook.text("print(weights.device.type, int(weights.cpu()[-1]))") == f"cuda {(3 << 20) - 1}"

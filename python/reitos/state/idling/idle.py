@@ -92,6 +92,9 @@ class Idle:
         # after a cell is not all: what it left behind may have run on.
         self.context = None
         self.leaves_host = False  # the last request was for a migration
+        # The last restart was for `%reitos release`, which accepts no loss, not even of what the rest of its
+        # cell creates.
+        self.is_releasing = False
         self.before_exit = []  # the last steps, which may be repeated; each may return reasons to stay
 
     @functools.cached_property
@@ -107,7 +110,7 @@ class Idle:
         if "probe" in content:
             return self.probe(content["probe"])
         self.leaves_host, wanted = content.get("leaves", False), content.get("wanted", False)
-        restarts = content.get("restart", False)  # the user has accepted what that loses; see restart.py
+        restarts = content.get("restart") and not self.is_releasing  # its losses are accepted; see restart.py
         if "request" in content:
             self.first_request.before_migration(content["request"])
         if self.saver.flush_large_saves() or self.check.is_running(wanted):

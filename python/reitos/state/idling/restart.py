@@ -29,6 +29,7 @@ def request(shell: Any, idle: Idle, save: Callable[[], object], is_forced: bool)
     """From a cell. `save` brings the saved state up to date. Raises UsageError if something would be lost."""
     if not runs_on(idle.activity.loop):
         raise UsageError("a subshell cannot restart the kernel")
+    idle.is_releasing = False
     device_memory.lift_limits()
     if not idle.recovery.deferred:
         save()
@@ -43,13 +44,16 @@ def request(shell: Any, idle: Idle, save: Callable[[], object], is_forced: bool)
 
 def release(shell: Any, idle: Idle, save: Callable[[], int | None]) -> None:
     """As request(), but nothing may be lost or in doubt, and the restore is tried first."""
-    version = save()
+    device_memory.lift_limits()
+    version = None if idle.recovery.deferred else save()
     losses = idle.reasons()
     if version and not losses:
         losses = idle.check.run_now(version, True)
     if losses:
+        device_memory.reset_limits()
         raise UsageError(message("release-would-lose", losses="".join(f"\n  {loss}" for loss in losses)))
     request(shell, idle, save, False)
+    idle.is_releasing = True
 
 
 def follow_do_shutdown(shell: Any, loop: AbstractEventLoop, cells: CellTracker, gaps: StateGaps) -> None:
