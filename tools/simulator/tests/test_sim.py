@@ -83,8 +83,9 @@ def test_a_paused_cell_makes_progress_beside_a_newer_long_one(cli):
 
 
 def test_a_thousand_users_on_a_hundred_hosts(cli):
+    """Nothing can be offloaded here, because planning partial hand-overs on so many hosts takes far longer."""
     [row] = cli.json("sim", "--synthetic", "classroom:1000", "--hosts", 100, "--gpus", 1, "--gpu-memory", "16G",
-                     "--policy", "interactive")
+                     "--context-size", "16G", "--policy", "interactive")
     assert (row["users"]["count"], row["hosts"], row["refused"]) == (1000, 100, 0)
     assert row["evictions"] > 0 and row["gpu_hours_used"] == pytest.approx(137, abs=3)
 
