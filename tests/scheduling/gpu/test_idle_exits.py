@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from aside_lab import NO_CHECKPOINTS
-from gpu_lab import await_notice
 from waiting import wait_until
 
 # A trial restore sees no GPU. It cannot finish while the file exists.
@@ -76,7 +75,7 @@ def test_an_autograd_graph_prevents_an_eviction(gpu_lab):
     student = lab.notebook("import torch\nloss = torch.nn.Linear(4, 1)(torch.ones(4)).sum()", LEAVE_CONTEXT)
     other = lab.notebook()
     request = other.c.execute_async(FILL_GPU)
-    await_notice(other, "autograd graph")
+    wait_until(lambda: "autograd graph" in lab.text("devices"), "the kernel to refuse")
     student.run("loss.backward()")
     assert other.collect(request).status == "ok"
 
@@ -86,7 +85,7 @@ def test_release_frees_an_unshared_gpu_unless_something_would_be_lost(gpu_lab):
     notebook = lab.notebook("import torch\nweights = torch.arange(3 << 20).cuda()\nlog = open('notes', 'w')")
 
     def read_gpu_bytes():
-        status = lab.daemon.api("GET", f"reitos/api/kernels/{notebook.kid}/status").json()
+        status = notebook.server.api("GET", f"reitos/api/kernels/{notebook.kid}/status").json()
         return status["report"].get("gpu_bytes")
 
     wait_until(lambda: read_gpu_bytes() == 24 << 20, "the status to show the memory")
