@@ -80,6 +80,7 @@ def test_an_autograd_graph_prevents_an_eviction(gpu_lab):
     assert other.collect(request).status == "ok"
 
 
+@pytest.mark.parametrize("brokered", [False], ids=["local"])  # a broker shares the GPU
 def test_release_frees_an_unshared_gpu_unless_something_would_be_lost(gpu_lab):
     lab = gpu_lab(shared=True, torch=True, lend_gpus=False)
     notebook = lab.notebook("import torch\nweights = torch.arange(3 << 20).cuda()\nlog = open('notes', 'w')")
