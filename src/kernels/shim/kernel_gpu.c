@@ -15,8 +15,10 @@
 #include "shimc/shimc.h"
 #include "wire/notice.h"
 
-/* A release in mid-cell makes the save after that cell queue for the GPU, so it is not hurried. */
+/* A release in mid-cell makes the save after that cell queue for the GPU, so it is not hurried,
+ * unless others wait and the kernel can be offloaded. A save reads offloaded memory in place. */
 #define IDLE_IN_CELL_US (30 * SCHED_SECOND)
+#define IDLE_CONTENDED_US (2 * SCHED_SECOND)
 #define IDLE_BETWEEN_CELLS_US SCHED_SECOND
 #define PROBE_MS 500
 /* The least recently used kernel exits first, so a user who runs a cell every minute costs no
@@ -57,10 +59,14 @@ static void release_lease(void *arg)
 static int64_t idle_timeout(void *arg)
 {
     const struct kernel *k = arg;
-    if (kernel_preempt_is_away(k))
+    if (kernel_preempt_is_away(k) || k->state == KSTATE_CONNECTING)
         return IDLE_IN_CELL_US;
-    return execq_running(k->queue) || k->state == KSTATE_CONNECTING ? IDLE_IN_CELL_US
-                                                                    : IDLE_BETWEEN_CELLS_US;
+    if (!execq_running(k->queue))
+        return IDLE_BETWEEN_CELLS_US;
+    bool can_offload = k->loan.tenant.traits.unmovable != 0;
+    if (can_offload && loan_granted(&k->loan) && residency_contended(k->host->lend, &k->loan))
+        return IDLE_CONTENDED_US;
+    return IDLE_IN_CELL_US;
 }
 
 static bool is_busy(void *arg)
@@ -285,12 +291,22 @@ bool kernel_gpu_was_requested(const struct kernel *k)
     return k->gpu_use->requested;
 }
 
+/* Returns whether the kernel can meet the demand for its memory while a cell runs. */
+static bool can_release_in_cell(const struct kernel *k)
+{
+    if (gpu_tenant_can_checkpoint(&k->gpu))
+        return true;
+    uint32_t unmovable = k->loan.tenant.traits.unmovable; /* 0: it cannot be offloaded */
+    return unmovable && residency_wanted(&k->loan) &&
+           loan_status(&k->loan)->keep_share >= unmovable;
+}
+
 bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu)
 {
     if (leaves_full_gpu(k, requests_gpu))
         return true;
     return (residency_wanted(&k->loan) || loan_status(&k->loan)->unconfirmed) &&
-           (requests_gpu || !gpu_tenant_can_checkpoint(&k->gpu));
+           (requests_gpu || !can_release_in_cell(k));
 }
 
 void kernel_gpu_cell_started(struct kernel *k)
