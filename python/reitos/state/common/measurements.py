@@ -23,5 +23,5 @@ AMBIGUOUS = re.compile(r"speed|eta|mem|util|t$", re.IGNORECASE)  # these also na
 
 
 def is_timing(name: str) -> bool:
-    """Returns whether the name is surely that of a measurement, so that another value may be dropped silently."""
+    """Returns whether the name is surely that of a measurement, whose other value may be dropped."""
     return any(not AMBIGUOUS.match(found[0]) for found in MEASUREMENT.finditer(name))

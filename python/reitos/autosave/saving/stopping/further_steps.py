@@ -199,7 +199,7 @@ class FurtherSteps:
         """Ends the process. Any other thread that calls it waits for that, and a nested call returns."""
         if os.getpid() != self._pid:
             return
-        # A lock of our own could deadlock: a thread may get here while it holds this one, which _wind_up() needs.
+        # Another lock could deadlock: a thread may get here while it holds this one, which _wind_up() needs.
         with self._context.execution.files.lock:
             exit_process, self.exit = self.exit, None
             if not exit_process:
