@@ -35,11 +35,10 @@ TERMS = {  # what each of HOSTS calls it
     r"\$choose\(([\w-]+)\)": (IN_CELL, IN_SHELL, IN_SHELL, IN_CELL),
     r"\$apply\b": (APPLY_IN_CELL, APPLY_IN_SHELL, APPLY_IN_SHELL, APPLY_IN_CELL),
 }
-# A text offers --apply, --as-saved or a command. No option stands for the words that these name or offer.
-MAY_NAME_WORDS = {"accept-changed-inputs", "already-went-back", "edit-refused", "new-start-needs-space",
-                  "rebuilding-chosen", "reserve-without-log", "returning-files-failed", "savepoint-in-reserve",
-                  "savepoint-kept", "savepoint-outlived", "savepoint-superseded", "set-up-needed",
-                  "unknown-continue-option", "cell-starts-without-savepoint"}
+# A text offers --apply, --as-saved or a command. The first three quote the user's own setting. The others name
+# the only way back to a savepoint: --from serves neither a cell nor ranks that a program starts.
+MAY_NAME_WORDS = {"rebuilding-chosen", "reserve-without-log", "unknown-continue-option",
+                  "already-went-back", "cell-starts-without-savepoint", "savepoint-kept", "savepoint-outlived"}
 INTRODUCTION = """# Messages
 
 Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code.

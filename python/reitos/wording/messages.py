@@ -10,9 +10,10 @@ catalogue lacks the code, or expects other fields, can still show it.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Container
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
 from reitos.wording.catalogue import HOST_TEXTS, TEXTS
 from reitos.wording.losses import Field, Note
@@ -22,6 +23,7 @@ CELL: Final = "cell"
 BATCH: Final = "batch"  # a cell under `reitos run NOTEBOOK`
 SCRIPT: Final = "script"
 CELL_COMMAND: Final = "cell_command"  # a script that a cell has started with `!python`
+_Place = TypeVar("_Place")
 
 worker = "job"  # what runs GPU cells on demand: a batch system's job, or a pod
 
@@ -73,6 +75,13 @@ def coded(code: str, text: str, /, **fields: object) -> Note:
     result.code = code
     result.fields = {name: _as_field(value) for name, value in fields.items()}
     return result
+
+
+def in_file(place: _Place, path: str) -> _Place | str:
+    """Returns a line's number or description with its file, as "12 in train.py". A cell has no file."""
+    if os.path.isfile(path):
+        return f"{place} in {os.path.basename(path)}"
+    return place
 
 
 def has_code(text: Field | None, codes: Container[str | None]) -> bool:

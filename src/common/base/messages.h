@@ -54,7 +54,7 @@
 #define MSG_EARLIER_CELLS_UNSAVED "earlier-cells-unsaved"
 #define MSG_EARLIER_CELLS_UNSAVED_TEXT "They lack the results of %s, whose save was still pending"
 #define MSG_EDIT_REFUSED "edit-refused"
-#define MSG_EDIT_REFUSED_TEXT "cannot continue with the edited code because %s. To start the cell again instead, set REITOS_CONTINUE=start-again."
+#define MSG_EDIT_REFUSED_TEXT "cannot continue with the edited code because %s. To continue without the edit, add --as-saved."
 #define MSG_EDIT_RESTARTS_CELL "edit-restarts-cell"
 #define MSG_EDIT_RESTARTS_CELL_TEXT "cannot continue with the edited code because %s. It starts again."
 #define MSG_FORK_OF_COMMAND "fork-of-command"

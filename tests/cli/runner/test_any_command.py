@@ -312,6 +312,21 @@ def test_the_line_about_a_skipped_step_has_no_secret_argument(cli):
     assert skipped.out == "" and "step.py a --token '********'" in skipped.err
 
 
+def test_a_step_with_a_rewritten_input_continues_as_the_notice_offers(cli):
+    write(cli, {"train.py": f"""{CUES}
+rate = open("rate").read()
+for step in range(3):
+    kill_if(step == 0 and __import__("os").path.exists(".again"), "again")
+    print(step, end=" ", flush=True)
+    save_if(step == 0); kill_if(step == 1)
+""", "job.sh": "set -e\necho $$ > rate\npython train.py"})
+    cli(*RUN, "sh", "job.sh", rc=128 + signal.SIGKILL)
+    (cli.work / ".again").touch()
+    assert "add --as-saved" in cli(*RUN, "sh", "job.sh", rc=128 + signal.SIGKILL).err
+    (cli.work / ".again").unlink()
+    assert cli("run", "--as-saved", *RUN[1:], "sh", "job.sh").out == "1 2 "
+
+
 def test_a_step_is_skipped_while_the_next_extends_its_log(cli):
     write(cli, {"first.py": f"{CUES}\nfor _ in 'ab': save_if(True, 'first')\n"
                             "with open('log', 'w') as log: log.write('head ')\nprint('first')",

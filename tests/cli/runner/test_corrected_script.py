@@ -88,3 +88,21 @@ def test_edited_constant_applies_with_the_released_option(cli):
 def test_another_script_does_not_take_over_the_run(cli):
     (cli.work / "other.py").write_text(TRAIN + "print(1)")
     assert "is one of train.py" in cli("run", "other.py", "--resume", "-o", "train.resume", rc=2).err
+
+
+def test_a_refusal_names_the_file_of_its_line(cli):
+    (cli.work / "train.py").write_text(TRAIN.replace("main()", "start()"))
+    assert "line 19 (`main()`) in train.py" in cli(*RUN, rc=2).err
+
+
+def test_an_obstacle_names_the_file_of_its_line(cli):
+    (cli.work / "other.py").write_text("""def clean_up():
+    try: pass
+    finally: read_caller()
+def read_caller():
+    from reitos.state.frames import frame_reader
+    frame = __import__("sys")._getframe(1)
+    code_map = frame_reader.source_of(frame.f_code)[1]
+    frame_reader.Stack(frame, code_map.body, code_map.calls[frame.f_lasti])
+clean_up()""")
+    assert "line 3 in other.py is in a `finally`" in cli("run", "other.py", "--resume", rc=1).err

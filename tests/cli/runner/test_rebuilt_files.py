@@ -439,13 +439,17 @@ def test_failed_set_up_leaves_no_folder(run):
 
 
 @pytest.mark.extended
-def test_writer_that_cannot_go_on_is_named(run):
-    run.write(program("""
+@pytest.mark.parametrize(("packer", "reason"), [
+    ("zlib.compressobj(wbits=31)", "would lose what was written to packer"),  # the savepoint already knows that
+    ("gzip", "leaves log.gz open"),
+], ids=["unsaved-compressor", "open-file"])
+def test_writer_that_cannot_go_on_is_named(run, packer, reason):
+    run.write(program(f"""
         import zlib
-        log, packer = open("log.gz", "wb"), zlib.compressobj(wbits=31)
-    """, "log.write(packer.compress(b'row'))", "log.write(packer.flush())"))
+        log, packer = open("log.gz", "wb"), {packer}
+    """, "log.write(packer.compress(b'row'))", "log.close()"))
     run.attempt(rc=KILLED)
-    assert "leaves log.gz open" in run.attempt("rebuild").err
+    assert reason in run.attempt("rebuild").err
 
 
 READ_EVENTS = """

@@ -106,6 +106,14 @@ def test_an_edit_to_code_that_has_run_needs_an_option(cli, word, total):
     assert printed(cli, 1)[-2:] == ["total", total] and "UsageError:" not in printed(cli, 1)
 
 
+def test_a_refused_edit_offers_to_continue_as_saved(cli):
+    resume(cli, SETUP, KILLED, rc=1)
+    edited = "import missing_package\n" + KILLED
+    assert "add --as-saved" in resume(cli, SETUP, edited, rc=1)
+    resume(cli, SETUP, edited, options=["--as-saved"])
+    assert printed(cli, 1)[-2:] == ["total", "28"]
+
+
 def test_a_cell_without_the_saved_place_starts_again(cli):
     resume(cli, SETUP, KILLED, rc=1)
     said = resume(cli, SETUP, "total += sum(range(5))\nprint(total)")

@@ -2,6 +2,7 @@
 
 import contextlib
 import runpy
+import re
 import signal
 
 import pytest
@@ -160,15 +161,19 @@ def test_state_file_counts_as_soon_as_a_savepoint_is_late(machine, opened, inter
     assert machine(*RUN).out == output
 
 
-def test_script_returns_to_its_stale_savepoint_after_plain_attempts(machine):
+@pytest.mark.parametrize("way", ["offer", pytest.param("word", marks=pytest.mark.extended)])
+def test_script_returns_to_its_stale_savepoint_after_plain_attempts(machine, way):
     (machine.work / "train.py").write_text(ONLY_A_LOG)
     log = machine.work / "log.txt"
     machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
     for stop in signal.SIGINT, signal.SIGKILL:
         stopped = machine(*RUN, rc=-stop, env=machine.env | {"STOP": str(stop.value)})
-        assert "repeat the command with REITOS_CONTINUE=stale" in stopped.err
+        [offer] = re.findall(r"repeat the command with (--from \d+ --apply)", stopped.err)
     assert log.read_text().count("start") == 3
-    machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
+    if way == "offer":
+        machine(*RUN, *offer.split())
+    else:
+        machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
     assert log.read_text().split() == ["start", "0", "1", "2", "end"]
 
 
@@ -178,7 +183,7 @@ def test_attempt_of_an_edited_script_gives_up_the_stale_savepoint(machine):
     machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
     (machine.work / "train.py").write_text(f"{ONLY_A_LOG}print('edited')")
     stopped = machine(*RUN, rc=-signal.SIGKILL, env=machine.env | {"STOP": str(signal.SIGKILL.value)})
-    assert "REITOS_CONTINUE=stale before the first restart" in stopped.err
+    assert "Starting from the beginning" in stopped.err and "--from" not in stopped.err
     machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
     assert (machine.work / "log.txt").read_text().count("start") == 3
 

@@ -7,7 +7,6 @@ import contextlib
 import inspect
 import itertools
 import linecache
-import os
 import sys
 import traceback
 import types
@@ -27,7 +26,7 @@ from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import entry_of
 from reitos.state.frames.syntax import NEXT_ITEM, Point, walk_scope
 from reitos.wording import losses
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 SUSPENDS = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # While their code runs, they have state in threads, processes or native code that no savepoint holds.
@@ -164,7 +163,8 @@ def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -
     if is_standard or f"{module}.".startswith(OPAQUE_MODULES):
         raise NotResumable(message("inside-package", package=package))
     if code.co_name == "<genexpr>":
-        raise NotResumable(message("inside-generator-expression", line=frame.f_lineno))
+        raise NotResumable(message("inside-generator-expression",
+                                   line=in_file(frame.f_lineno, code.co_filename)))
     if may_suspend and code.co_flags & inspect.CO_GENERATOR:
         return
     if code.co_flags & SUSPENDS and module == IGNITE_ENGINE:
@@ -340,8 +340,8 @@ def describe(levels: list[Level]) -> str:
         place += f" of {level.frame.f_code.co_name}()"
         if is_library(level.frame.f_code):
             place += " in " + str(level.frame.f_globals.get("__name__")).partition(".")[0]
-    if "__file__" in level.frame.f_globals and not is_library(level.frame.f_code):  # a cell has no file
-        place += " in " + os.path.basename(level.frame.f_code.co_filename)
+    if not is_library(level.frame.f_code):
+        place = in_file(place, level.frame.f_code.co_filename)
     if isinstance(loop, ast.While):
         return f"in {place}"
     word = "in"

@@ -22,6 +22,7 @@ from reitos.patches.patching import Patch
 from reitos.state.common.record import text_of
 from reitos.state.common.user_code import is_users_frame
 from reitos.state.daemon.channel import memory_file
+from reitos.wording.messages import in_file
 
 LINE_WIDTH = 60
 DENIED = re.compile(r"Permission ?denied|not permitted|Read-?only|os error|unreachable|offline|connect(?!ed)"
@@ -37,7 +38,7 @@ def place_in(stack: Iterable[tuple[types.FrameType, int]]) -> str:
         if not is_users_frame(frame):
             continue
         if line := traceback.FrameSummary(frame.f_code.co_filename, number, "").line:
-            return f"line {number} (`{line[:LINE_WIDTH]}`)"
+            return f"line {in_file(number, frame.f_code.co_filename)} (`{line[:LINE_WIDTH]}`)"
     return "its start"
 
 

@@ -93,7 +93,7 @@ from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 from reitos.wording.losses import code_of
-from reitos.wording.messages import message, reason_of
+from reitos.wording.messages import in_file, message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.frames import position
@@ -544,7 +544,7 @@ class RunningCell:
         if not self._is_pressing() and self.rebuilding.is_beside_step(levels):
             self._boundaries.skip(frame)
             return
-        where = f"in the loop on line {frame.f_lineno}"
+        where = f"in the loop on line {in_file(frame.f_lineno, frame.f_code.co_filename)}"
         try:
             where = (call_stack.describe_launch(levels) or progress.describe_place(levels)
                      or call_stack.describe(levels))

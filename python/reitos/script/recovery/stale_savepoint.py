@@ -1,9 +1,9 @@
 """Decides what a command does if its run has written files long after the last savepoint.
 
 The command starts from its first line. A script of one process keeps the stale savepoint in reserve until the
-new attempt has one of its own, and returns to it only with REITOS_CONTINUE=stale. That is safe because every
-run of the same code records its changes in that savepoint's undo log. An attempt that would not, as after an
-edit, gives the reserve up, and so does the loss of the log.
+new attempt has one of its own, and returns to it only with --from or REITOS_CONTINUE=stale. That is safe
+because every run of the same code records its changes in that savepoint's undo log. An attempt that would not,
+as after an edit, gives the reserve up, and so does the loss of the log.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def starts_with_reserve(found: Autosave, files: WrittenFiles, file: RunFile, scr
     if newer is None or not newer.supersedes:
         return False
     file.keep_in_reserve(key_of(found.name))
-    report(newer.describe_reversible_start(found.time))
+    report(newer.describe_reversible_start(found.time, found.version))
     return True
 
 

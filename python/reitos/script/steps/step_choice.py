@@ -110,6 +110,9 @@ class Choice:
             self._passed[step] = changed
         return not changed
 
+    def _is_no_sweep(self, step: str) -> bool:
+        return step == self._first and not glob.glob(f"{glob.escape(self._first)}*{DONE}")
+
     def _find_other_input(self, step: str, earlier: Member | None) -> str:
         """Between attempts the order of the steps is evidence too, so only a certain difference counts."""
         from reitos.script.steps import step_files  # slow to import
@@ -120,7 +123,7 @@ class Choice:
         elif continue_options.CHANGED_INPUTS in continue_options.chosen():
             return ""
         elif continue_options.chosen() & {continue_options.APPLY, continue_options.AS_SAVED}:
-            if not glob.glob(f"{glob.escape(self._first)}*{DONE}") and step == self._first:  # it is no sweep
+            if self._is_no_sweep(step):
                 return ""
         for rewrite in step_files.find_rewrites(step, since_ns, self._first):
             if earlier and earlier.error:
@@ -138,7 +141,7 @@ class Choice:
             if files := _run_files(step):
                 text = message("step-inputs-differ", program=title, path=os.path.relpath(files[0]),
                                changed=changed)
-                if not attempt.member(os.path.basename(step) + self._suffix):
+                if self._is_no_sweep(step) and not attempt.member(os.path.basename(step) + self._suffix):
                     text = losses.join([text, message("accept-changed-inputs")], " ")
                 attempt.report_once(f"{os.path.basename(step)}.passed", text)
                 return

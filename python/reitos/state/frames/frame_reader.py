@@ -21,7 +21,7 @@ from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import RECEIVER, Delegate, Iteration, Refill, entry_of
 from reitos.state.frames.remainder import Remainder
 from reitos.state.frames.syntax import NEXT_ITEM, Body, Point, block_of, is_unpacked, operands_before
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message, reason_of
 
 NEWEST_PYTHON = 3, 15
 ITERATOR_SLOTS = 1 + (sys.version_info >= (3, 15))  # see read_iterator()
@@ -100,17 +100,22 @@ class Stack:
         self.slots: dict[int, int] = {}  # of the `for` loops' iterators and the operands, by index in `values`
         self.updated: dict[str, int] = {}  # the slot that has a copy of the variable in `total += call()`
         path = body.paths[point[1]]
-        for parent, child in zip(path, path[1:], strict=False):
-            if isinstance(parent, comprehensions.Comprehension):
-                comprehensions.require_simple(parent, child)
-                self._read_comprehension(parent, comprehension)
-            elif isinstance(parent, ast.Try) and isinstance(child, ast.ExceptHandler):
-                for _ in range(HANDLER_SLOTS):
-                    self._read_slot()
-            elif not isinstance(child, ast.stmt):
-                self._read_operands(parent, child)
-            elif block_of(parent, child) == "body":
-                self._read_block(parent)
+        try:
+            for parent, child in zip(path, path[1:], strict=False):
+                if isinstance(parent, comprehensions.Comprehension):
+                    comprehensions.require_simple(parent, child)
+                    self._read_comprehension(parent, comprehension)
+                elif isinstance(parent, ast.Try) and isinstance(child, ast.ExceptHandler):
+                    for _ in range(HANDLER_SLOTS):
+                        self._read_slot()
+                elif not isinstance(child, ast.stmt):
+                    self._read_operands(parent, child)
+                elif block_of(parent, child) == "body":
+                    self._read_block(parent)
+        except NotResumable as error:  # the syntax tree has given it a line, and only the frame has the file
+            obstacle: Any = reason_of(error)
+            line = in_file(obstacle.fields["line"], frame.f_code.co_filename)
+            raise NotResumable(message(obstacle.code, **obstacle.fields | {"line": line})) from None
         if point[0] == NEXT_ITEM or isinstance(path[-1], ast.YieldFrom):
             self._read_iterator(path[-1])
 

@@ -131,8 +131,8 @@ class History:
                 return output
             self.story.append(output.error)
             self.require(self.snapshot() == before, "a refusal has changed files")
-            self.require(re.search("--apply|keep-files", output.error), "the refusal names no choice")
-            if "--apply" in options or "keep-files" in output.error:
+            self.require(re.search("--apply|and try again", output.error), "the refusal names no remedy")
+            if "--apply" in options or "and try again" in output.error:
                 return None
             options = [*options, "--apply"]
 

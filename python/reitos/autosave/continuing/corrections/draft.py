@@ -24,7 +24,7 @@ from reitos.autosave.continuing.corrections.revision import Revision
 from reitos.autosave.planning.changes import Change
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable, definitions
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 ABSENT = object()  # stands for a variable or value that does not exist
 NEVER = -1  # the depth of an edit that neither the set-up nor a later iteration runs
@@ -124,7 +124,8 @@ class Draft:
         try:
             exec(definitions.compile_quietly(ast.Module([statement], []), like), namespace)  # noqa: S102
         except (Exception, SystemExit) as error:
-            raise NotResumable(message("correction-raised", statement=edits.quote(statement), where=where,
+            raise NotResumable(message("correction-raised", statement=edits.quote(statement),
+                                       where=where or in_file("", like.co_filename),
                                        error=text_of(error))) from error
         finally:
             for name in namespace.keys() | before.keys():

@@ -34,7 +34,7 @@ from reitos.state.frames import NotResumable, definitions, frame_reader
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.reentry import RECEIVER
 from reitos.state.frames.syntax import Body, Point, number_of
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 
 class PlaceGone(NotResumable):
@@ -94,7 +94,8 @@ def successor(saved: SavedFunction, draft: Draft) -> types.CodeType | None:
     else:
         if new and not (new.co_flags ^ code.co_flags) & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
             return new
-    raise kind(message("saved-function-gone", function=code.co_name, line=code.co_firstlineno))
+    raise kind(message("saved-function-gone", function=code.co_name,
+                       line=in_file(code.co_firstlineno, code.co_filename)))
 
 
 class CorrectedFrame:
@@ -114,7 +115,7 @@ class CorrectedFrame:
         self._definition = definitions.find(code)
 
         body = self._definition.body
-        point = relocate(self._was.body, old["point"], body, self._where)
+        point = relocate(self._was.body, old["point"], body, in_file(self._where, code.co_filename))
         self._live = frame_reader.live_at(body, point)
         self._values = values_of(old)
         self._compare_signatures(callers)
@@ -216,7 +217,7 @@ class CorrectedFrame:
         names = [node for node in ast.walk(self._definition.node) if isinstance(node, ast.Name)]
         uses = [node.lineno for node in names if node.id == name and not isinstance(node.ctx, ast.Store)]
         raise NotResumable(message("local-not-saved", line=max(uses, default=self._definition.node.lineno),
-                                   where=self._where, name=name))
+                                   where=in_file(self._where, self._definition.code.co_filename), name=name))
 
     def _cells(self, callers: list[SavedFunction]) -> dict[str, types.CellType]:
         """Returns the new frame's cells. Existing cells are kept, because closures share them.
@@ -239,7 +240,7 @@ class CorrectedFrame:
                       and _defines(caller["function"].__code__, code)]
             if name not in old and not owners:
                 raise NotResumable(message("outer-variable-not-saved", function=code.co_name,
-                                           line=code.co_firstlineno, name=name))
+                                           line=in_file(code.co_firstlineno, code.co_filename), name=name))
             cells[name] = old[name] if name in old else owners[-1][name]
         return cells
 

@@ -29,7 +29,7 @@ from reitos.autosave.continuing.corrections.revision import (
 from reitos.state.common import reach
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable
-from reitos.wording.messages import message, reason_of
+from reitos.wording.messages import in_file, message, reason_of
 
 SCALARS = type(None), bool, int, float, complex, str, bytes
 # The syntax of an expression that only reads values and computes with them.
@@ -98,8 +98,8 @@ def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revi
         compiled = compile(ast.Expression(expression), "<default>", "eval")
         return eval(compiled, revision.namespace, variables)  # noqa: S307
     except Exception as error:
-        raise NotResumable(message("default-raised", name=name, line=expression.lineno,
-                                   error=text_of(error))) from error
+        line = in_file(expression.lineno, revision.namespace.get("__file__", ""))
+        raise NotResumable(message("default-raised", name=name, line=line, error=text_of(error))) from error
 
 
 def literal(expression: ast.expr) -> object:
@@ -226,8 +226,8 @@ def reachable(roots: Iterable[object], wanted: list[Any], skipped: set[int]) -> 
 
 def _refusal(function: types.FunctionType, reason: str) -> NotResumable:
     code = function.__code__
-    return NotResumable(message("function-not-corrected", function=code.co_name, line=code.co_firstlineno,
-                                why=reason))
+    return NotResumable(message("function-not-corrected", function=code.co_name, why=reason,
+                                line=in_file(code.co_firstlineno, code.co_filename)))
 
 
 def _require_correctable(in_use: list[types.FunctionType], stuck: dict[types.FunctionType, str]) -> None:

@@ -69,7 +69,8 @@ class RunningCode:
         """
         host = self._host
         if host.is_script:
-            return Unit.parse(source, host.namespace["__file__"], "")
+            path = host.namespace["__file__"]
+            return Unit.parse(source, path, f" in {os.path.basename(path)}")
         try:
             text = host.to_python(source)
         except SyntaxError as error:

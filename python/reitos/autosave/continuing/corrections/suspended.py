@@ -21,7 +21,7 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.frames import NotResumable, frame_reader, reentry
 from reitos.state.objects import generators
 from reitos.state.objects.generators import Place
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 
 class LoadAgain(NotResumable):
@@ -100,7 +100,7 @@ def translate(edited: list[Any], draft: Draft) -> dict[Place, Place]:
             is_unchanged = (code.co_cellvars, code.co_freevars) == (was.co_cellvars, was.co_freevars)
         if not is_unchanged:
             raise NotResumable(message("generator-lacks-variables", function=code.co_name,
-                                       line=code.co_firstlineno))
+                                       line=in_file(code.co_firstlineno, code.co_filename)))
         old_place = (old["function"].__code__, old["text"], old["point"])
         places[old_place] = (code, frames.text_of(code), point)
     return places

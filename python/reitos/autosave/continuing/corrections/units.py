@@ -35,7 +35,7 @@ from reitos.autosave.continuing.corrections.redefinitions import Redefinitions
 from reitos.autosave.continuing.corrections.revision import Ambiguous, Revision, Source
 from reitos.state.frames import NotResumable
 from reitos.state.frames.syntax import Body, Point
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 
 @dataclass
@@ -140,7 +140,7 @@ class Correction:
         """
         old = Body(self._old.tree.body)
         new = Body(self._new.tree.body)
-        new_point = frames.relocate(old, point, new, self._where)
+        new_point = frames.relocate(old, point, new, self._where or in_file("", self._new.code.co_filename))
         edit = FrameEdit(old, point, new, new_point, self._where, self._namespace, repeats_call)
         selected = edit.select(self._draft, self._namespace)
         frame = scopes.Frame(scopes.TOP_LEVEL, self._namespace, self._namespace, stack=stack)

@@ -32,7 +32,7 @@ from reitos.autosave.frames.watcher import RETURN, Offsets, Watcher
 from reitos.patches import import_hooks
 from reitos.state.frames import NotResumable, frame_reader, reentry
 from reitos.state.frames.syntax import NEXT_ITEM, number_of
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 
 class Destination(Protocol):
@@ -211,7 +211,8 @@ class Follower:
                 frame.f_trace_opcodes = True
                 self._trace()  # Python 3.12 reads the flag only here
         elif not isinstance(stop, (ast.For, ast.While)) and line == stop.lineno and not visit.can_reenter:
-            self._destination.on_other_route(message("rebuild-in-comprehension", line=line))
+            self._destination.on_other_route(
+                message("rebuild-in-comprehension", line=in_file(line, frame.f_code.co_filename)))
 
     # ---- stops ----
 

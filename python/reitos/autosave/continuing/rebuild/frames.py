@@ -20,7 +20,7 @@ from reitos.state.common.reflection import ABSENT, cell_content
 from reitos.state.frames import frame_reader, reentry
 from reitos.state.frames.code_map import slot_names
 from reitos.state.frames.syntax import BEFORE, Point, number_of
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 
 def write_variables(frame: types.FrameType, values: Mapping[str, object]) -> None:
@@ -123,7 +123,9 @@ class Frames:
                 owner = getattr(live[index], "__self__", None)
                 if owner is not None and getattr(live[index], "__name__", "") != "__exit__":
                     if getattr(loader.value(saved), "__self__", None) is not owner:
-                        raise Mismatch(message("rebuild-pending-call", line=self._levels[depth].frame.f_lineno))
+                        frame = self._levels[depth].frame
+                        raise Mismatch(message("rebuild-pending-call",
+                                               line=in_file(frame.f_lineno, frame.f_code.co_filename)))
         return values
 
     def load(self, loader: Loader) -> Position:

@@ -35,8 +35,8 @@ class NewerWork:
     def describe_plain_start(self, saved_at: str) -> str:
         return message("savepoint-superseded", time=saved_at, files=list_files(self.paths))
 
-    def describe_reversible_start(self, saved_at: str) -> str:
-        return message("savepoint-in-reserve", time=saved_at, files=list_files(self.paths))
+    def describe_reversible_start(self, saved_at: str, version: int) -> str:
+        return message("savepoint-in-reserve", time=saved_at, version=version, files=list_files(self.paths))
 
 
 def _find_written(folder: str | None, files: WrittenFiles, since_ns: int, ignored: set[str]) -> list[str]:

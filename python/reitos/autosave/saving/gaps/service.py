@@ -35,7 +35,7 @@ from reitos.state.objects import pool_results
 from reitos.state.objects.findings import Gap, Kind
 from reitos.state.process import library_state
 from reitos.wording.losses import code_of
-from reitos.wording.messages import has_code, message, reason_of
+from reitos.wording.messages import has_code, in_file, message, reason_of
 
 if TYPE_CHECKING:
     from reitos.autosave.checking.reach.needs import Needs
@@ -180,7 +180,8 @@ class Rebuilding:
                 if not isinstance(node, ast.ExceptHandler) or getattr(node.type, "id", "") == "StopIteration":
                     continue
                 if not self.is_in_training(levels[index:], node.lineno):
-                    raise NotResumable(message("handling-exception", line=node.lineno))
+                    raise NotResumable(message("handling-exception",
+                                               line=in_file(node.lineno, level.frame.f_code.co_filename)))
 
     def _trains(self, level: Level, loop: ast.stmt) -> bool:
         from reitos.autosave.frames import learning, loss

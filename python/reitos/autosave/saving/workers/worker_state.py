@@ -32,7 +32,7 @@ from reitos.state.frames.syntax import BEFORE, FIRST_PART, NEXT_ITEM, number_of
 from reitos.state.objects import open_files
 from reitos.state.objects.reachable import Reachable
 from reitos.state.process import modules
-from reitos.wording.messages import message, reason_of, to_record
+from reitos.wording.messages import in_file, message, reason_of, to_record
 
 VISITS_MAX = 5_000_000
 WAITS = "multiprocessing.connection", "multiprocessing.queues"
@@ -101,7 +101,8 @@ class Call:
                 raise self._refusal()
 
     def _refusal(self) -> NotResumable:
-        return NotResumable(message("worker-place-unreadable", function=self.name, line=self.frame.f_lineno))
+        return NotResumable(message("worker-place-unreadable", function=self.name,
+                                    line=in_file(self.frame.f_lineno, self.frame.f_code.co_filename)))
 
     def list_variables(self) -> Iterator[tuple[int, str]]:
         """Yields the slot and the name of each variable that the function may still use."""
@@ -244,7 +245,10 @@ class Variables:
 
 
 def _describe(calls: list[Call]) -> str:
-    return f"line {calls[-1].frame.f_lineno} of {calls[-1].name}()" if calls else "its start"
+    if not calls:
+        return "its start"
+    frame = calls[-1].frame
+    return in_file(f"line {frame.f_lineno} of {calls[-1].name}()", frame.f_code.co_filename)
 
 
 def _save(calls: list[Call]) -> SavedWorker:
