@@ -496,6 +496,11 @@ static void read_answer(struct gpu_tenant *t, struct gate_process *p, int64_t no
     }
 }
 
+static bool is_parked_offloaded(const struct gate_process *p)
+{
+    return is_parked(p) && is_offloaded(p);
+}
+
 void tenant_review_offloading(struct gpu_tenant *t, int64_t now)
 {
     foreach_process(p, t)
@@ -511,7 +516,10 @@ void tenant_review_offloading(struct gpu_tenant *t, int64_t now)
     bool is_wanted = loan_status(t->loan)->preempting || residency_wanted(t->loan);
     if (!is_wanted && !t->offload.has_asked)
         end_attempt(t);
-    if (!t->offload.deadline_us && !find_process(t, is_offloaded))
+    /* Parked processes wait only for each other. An idle one returns at its next CUDA call. */
+    bool is_needed =
+        find_process(t, find_process(t, is_parked) ? is_parked_offloaded : is_offloaded);
+    if (!t->offload.deadline_us && !is_needed)
         set_parking(t, 0);
     foreach_process(p, t)
     {
