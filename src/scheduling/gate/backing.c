@@ -11,9 +11,13 @@
 #define NOT_BACKED (-1)
 #define PIECE_BYTES_MAX (64ULL << 20)
 #define PIECES_PER_GPU 256 /* a GPU of less than 16 GiB gets smaller pieces */
+#define CUDA_ERROR_NOT_SUPPORTED 801
 #define POINTER_ATTRIBUTE_P2P_TOKENS 5
+#define POINTER_ATTRIBUTE_SYNC_MEMOPS 6
 #define POINTER_ATTRIBUTE_BUFFER_ID 7
 #define POINTER_ATTRIBUTE_DEVICE_ORDINAL 9
+#define CU_CTX_MAP_HOST 0x08 /* always in effect, and not among the flags that can be set */
+#define CU_CTX_SYNC_MEMOPS 0x80
 
 /* For each device, those that have enabled peer access to it. Changed under the regions' lock. */
 static _Atomic uint64_t peers[GATE_DEVICES_MAX];
@@ -94,12 +98,12 @@ static int allocate(const struct driver_call *call)
     return result;
 }
 
-static int await_work(void *context)
+static int run_in_context(void *context, int (*run)(void))
 {
     int result = driver_calls()->push_context(context);
     if (result)
         return result;
-    result = driver_calls()->synchronize();
+    result = run();
     driver_calls()->pop_context(&context);
     return result;
 }
@@ -119,7 +123,7 @@ static int free_block(const struct driver_call *call)
     regions_unlock();
     if (!r)
         return driver_call_run(call);
-    int result = await_work(context);
+    int result = run_in_context(context, driver_calls()->synchronize);
     regions_lock();
     r = find_block(word(call, 0));
     if (r && !result)
@@ -367,6 +371,31 @@ static int get_pointer_attribute(const struct driver_call *call)
     return driver_call_run(call);
 }
 
+static int synchronize_memory_operations(void)
+{
+    static _Atomic(void *) cache;
+    int (*set_flags)(unsigned) = hooks_unhooked(&cache, "cuCtxSetFlags"); /* since CUDA 12.1 */
+    unsigned flags;
+    if (!set_flags || driver_calls()->get_flags(&flags))
+        return CUDA_ERROR_NOT_SUPPORTED;
+    return set_flags((flags & ~CU_CTX_MAP_HOST) | CU_CTX_SYNC_MEMOPS);
+}
+
+/* libfabric and UCX set this attribute before they register memory. The driver rejects it for
+ * mapped memory, so the block's whole context gets it, for good. */
+static int set_pointer_attribute(const struct driver_call *call)
+{
+    int result = pin_third_argument(call);
+    regions_lock();
+    const struct region *r = regions_find(word(call, 2));
+    void *context = r ? r->context : NULL; /* NULL if the program has mapped it itself */
+    regions_unlock();
+    if (result == CUDA_ERROR_NOT_SUPPORTED && context &&
+        (int)word(call, 1) == POINTER_ATTRIBUTE_SYNC_MEMOPS)
+        return run_in_context(context, synchronize_memory_operations);
+    return result;
+}
+
 backing_handler *backing_find_handler(const char *name, const struct call_rule *rule)
 {
     static const struct {
@@ -385,7 +414,7 @@ backing_handler *backing_find_handler(const char *name, const struct call_rule *
                     {"cuMemRetainAllocationHandle", retain_handle},
                     {"cuMemGetHandleForAddressRange", export_range},
                     {"cuMemGetAddressRange", get_range},
-                    {"cuPointerSetAttribute", pin_third_argument},
+                    {"cuPointerSetAttribute", set_pointer_attribute},
                     {"cuPointerGetAttribute", get_pointer_attribute},
                     {"cuMulticastBindAddr", bind_range}};
     if (rule->effect == EFFECT_ALLOC)

@@ -22,6 +22,7 @@ static void find_all(void)
                                   .set_context = find("cuCtxSetCurrent"),
                                   .push_context = find("cuCtxPushCurrent_v2"),
                                   .pop_context = find("cuCtxPopCurrent_v2"),
+                                  .get_flags = find("cuCtxGetFlags"),
                                   .get_device = find("cuCtxGetDevice"),
                                   .get_attribute = find("cuDeviceGetAttribute"),
                                   .synchronize = find("cuCtxSynchronize"),

@@ -30,6 +30,7 @@ struct driver_calls {
     int (*set_context)(void *context);
     int (*push_context)(void *context);
     int (*pop_context)(void **context);
+    int (*get_flags)(unsigned *flags);
     int (*get_device)(int *device);
     int (*get_attribute)(int *value, int attribute, int device);
     int (*synchronize)(void);

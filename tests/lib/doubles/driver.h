@@ -19,6 +19,7 @@ struct CUctx_st {
     CUdevice device;
     int references;
     struct CUstream_st default_stream;
+    unsigned flags;
 };
 
 struct transfer { /* a copy or, if `from` is 0, a memset */

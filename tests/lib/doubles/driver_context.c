@@ -93,7 +93,7 @@ static CUresult retain_context(CUcontext context, CUdevice d)
         result = CUDA_ERROR_DEVICE_UNAVAILABLE;
     else if (context->references ||
              machine_reserve(driver.process, driver.gpu_of[d], driver.machine->context_memory))
-        *context = (struct CUctx_st){d, context->references + 1, {context}};
+        *context = (struct CUctx_st){d, context->references + 1, {context}, context->flags};
     else
         result = CUDA_ERROR_OUT_OF_MEMORY;
     pthread_mutex_unlock(&driver.mutex);
@@ -223,6 +223,21 @@ CUresult cuCtxGetDevice_v2(CUdevice *ret, CUcontext context)
 CUresult cuCtxGetDevice(CUdevice *ret)
 {
     return cuCtxGetDevice_v2(ret, NULL);
+}
+
+CUresult cuCtxGetFlags(unsigned *flags)
+{
+    ENTER_CONTEXT();
+    *flags = current_context->flags;
+    return CUDA_SUCCESS;
+}
+
+CUresult cuCtxSetFlags(unsigned flags)
+{
+    ENTER_CONTEXT();
+    REQUIRE(!(flags & ~CU_CTX_FLAGS_MASK), CUDA_ERROR_INVALID_VALUE);
+    current_context->flags = flags;
+    return CUDA_SUCCESS;
 }
 
 CUresult cuCtxGetStreamPriorityRange(int *least, int *greatest)

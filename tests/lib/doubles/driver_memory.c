@@ -318,6 +318,20 @@ CUresult cuPointerGetAttribute(void *ret, CUpointer_attribute attribute, CUdevic
     return get_attribute(ret, attribute, p);
 }
 
+CUresult cuPointerSetAttribute(const void *value, CUpointer_attribute attribute, CUdeviceptr p)
+{
+    ENTER_QUERY();
+    REQUIRE(value && attribute == CU_POINTER_ATTRIBUTE_SYNC_MEMOPS, CUDA_ERROR_INVALID_VALUE);
+    CUdeviceptr mapping = 0;
+    size_t size;
+    pthread_mutex_lock(&driver.mutex);
+    bool is_known = *find_allocation(p) != NULL;
+    virtual_find_mapping(p, &mapping, &size);
+    pthread_mutex_unlock(&driver.mutex);
+    REQUIRE(is_known, CUDA_ERROR_INVALID_VALUE);
+    return mapping ? CUDA_ERROR_NOT_SUPPORTED : CUDA_SUCCESS;
+}
+
 CUresult cuMemGetAddressRange_v2(CUdeviceptr *base, size_t *size, CUdeviceptr p)
 {
     ENTER_CONTEXT();
