@@ -102,13 +102,17 @@ static int call_driver(const struct driver_call *call, struct meter_call *metere
     return result;
 }
 
+/* NCCL aborts the process if its watchdog, which polls events, is blocked for minutes. */
+static bool polls_without_lease(const struct call_rule *rule)
+{
+    return rule->traits & TRAIT_POLLS && offload_is_engaged() && !client_page->is_checkpointed;
+}
+
 /* Waits for a lease. If the result is 0, the call counts in `offload_calls`. */
 static int admit_call(const struct call_rule *rule, bool may_fail)
 {
     for (;;) {
-        /* NCCL aborts the process if its watchdog, which polls events, is blocked for minutes. */
-        bool is_harmless = rule->traits & TRAIT_POLLS && offload_is_engaged();
-        int refusal = is_harmless ? 0 : client_admit(rule->kind, may_fail);
+        int refusal = polls_without_lease(rule) ? 0 : client_admit(rule->kind, may_fail);
         if (refusal)
             return refusal;
         offload_calls++;
@@ -175,7 +179,7 @@ static int finish_call(const struct driver_call *call, struct meter_call *metere
  */
 static bool skip_if_refused(const struct call_rule *rule)
 {
-    if (rule->traits & TRAIT_POLLS && offload_is_engaged())
+    if (polls_without_lease(rule))
         return false;
     return rule->traits & TRAIT_ORDERS_WORK && client_admit(rule->kind, true) != 0 &&
            client_page->drained && !meter_capturing();

@@ -7,6 +7,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "gate/hooks.h"
 #include "gate/meter.h"
 #include "gate/region_sharing.h"
 #include "gate/regions.h"
@@ -205,6 +206,8 @@ int reitos_gate_offloadable(void)
 
 int reitos_gate_offloaded(void)
 {
+    if (client_page->is_checkpointed && client_page->offloadable)
+        return false;
     enum gate_offload step = gate_offload_step(client_page->offload_step);
     return client_page->offloaded && step != GATE_OFFLOAD_IN;
 }
@@ -218,7 +221,7 @@ static bool read_region(const struct region *r, char *target, uint64_t source, u
         return true;
     }
     void *context = find_context(r);
-    if (driver_calls()->push_context(context))
+    if (client_page->is_checkpointed || driver_calls()->push_context(context))
         return false;
     int result = driver_calls()->copy_to_host(target, source, size);
     driver_calls()->pop_context(&context);
@@ -228,6 +231,7 @@ static bool read_region(const struct region *r, char *target, uint64_t source, u
 int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size)
 {
     regions_lock();
+    atomic_uint *mark = hooks_enter_driver(); /* a checkpoint may start after the check for one */
     bool is_readable = client_page->offloaded != 0;
     for (uint64_t done = 0; is_readable && done < size;) {
         const struct region *r = regions_find(source + done);
@@ -235,6 +239,7 @@ int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size)
         is_readable = r && read_region(r, target + done, source + done, part);
         done += part;
     }
+    *mark = 0;
     regions_unlock();
     return is_readable;
 }

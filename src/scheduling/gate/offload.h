@@ -27,7 +27,8 @@ extern atomic_uint offload_calls;
 
 bool offload_start(void); /* before the first region is added; false if there is no thread */
 
-/* Whether device memory is off limits. The context can still answer queries then. */
+/* Whether device memory is off limits. The context can still answer queries then, unless the driver
+ * has checkpointed it as well. */
 static inline bool offload_is_engaged(void)
 {
     return gate_offload_step(client_page->offload_step) != GATE_OFFLOAD_NONE;
@@ -38,7 +39,8 @@ static inline bool offload_is_engaged(void)
 bool offload_return_alone(void);
 void offload_reset_after_fork(void);
 
-/* Whether there is memory to offload; whether some is on the host, and not yet on its way back. */
+/* Whether there is memory to offload; whether some is on the host and not yet on its way back, and
+ * the rest is not in a checkpoint of the driver. */
 GATE_EXPORT int reitos_gate_offloadable(void);
 GATE_EXPORT int reitos_gate_offloaded(void);
 /* Declares that a range holds no data, so that its regions are offloaded without a copy. `stamp` is
@@ -46,7 +48,8 @@ GATE_EXPORT int reitos_gate_offloaded(void);
  * the declaration. Any thread. */
 GATE_EXPORT void reitos_gate_mark_unused(uint64_t address, uint64_t size, unsigned stamp);
 /* Copies device memory to `target` without a lease, for a savepoint. Returns false if the process
- * is not offloaded, or the range is not wholly in regions. Any thread. */
+ * is not offloaded, the range is not wholly in regions, or the driver has checkpointed a part of it.
+ * Any thread. */
 GATE_EXPORT int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size);
 
 #endif

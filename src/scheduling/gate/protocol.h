@@ -175,6 +175,8 @@ struct gate_page {
 
     _Atomic uint64_t room; /* set by the shim: bytes that memory queries leave for idle contexts */
     atomic_bool is_reordered; /* set by the shim, before GATE_WELCOME; see claims.h */
+    /* Set by the shim, from before a checkpoint until after its restore: driver calls may block. */
+    atomic_bool is_checkpointed;
 };
 
 /* The size of the page's file, which a shim of the previous release insists on. The later fields

@@ -227,6 +227,7 @@ static void on_reply(void *arg, const struct checkpoint_reply *reply)
     } else {
         finish_release(t, p, reply);
     }
+    p->page->is_checkpointed = p->checkpointed;
     p->page->drained = p->checkpointed || is_offloaded(p);
     if (p->checkpointed)
         return;
@@ -251,6 +252,7 @@ static void submit(struct gpu_tenant *t, struct gate_process *p, uint64_t destin
     copy_uuid(t, destination, command.move_to, sizeof command.move_to);
     if (destination) /* a blocked thread continues as soon as the restore is over */
         announce_gpu(t, p, destination);
+    p->page->is_checkpointed = true;
     p->page->drained = 0;
     t->target = p;
     t->destination = destination;
