@@ -411,7 +411,9 @@ class RunningCell:
         self._is_polled = False
         if self._activity.is_busy or self.code.root is None or self.pause.error is not None:
             return
-        if not self.schedule.wants_boundary():
+        # A new search would drop the line at which the interrupt is to be raised. The loop would then enter
+        # its next CUDA call, and wait there for the GPU.
+        if self.parking.interrupt is not None or not self.schedule.wants_boundary():
             return
         self.watch(library_ready_at, self._choose_lines())
         if self.interruption.is_waiting:
@@ -702,7 +704,7 @@ class RunningCell:
         self._stop_tracing_unless_due()
 
     def _stop_tracing_unless_due(self) -> None:
-        if not self.schedule.wants_boundary() and not self.interruption.is_waiting:
+        if not (self.schedule.wants_boundary() or self.interruption.is_waiting or self.parking.interrupt):
             self._boundaries.stop()
 
     # ---- waiting for a command ----
