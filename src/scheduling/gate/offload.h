@@ -48,8 +48,8 @@ GATE_EXPORT int reitos_gate_offloaded(void);
  * the declaration. Any thread. */
 GATE_EXPORT void reitos_gate_mark_unused(uint64_t address, uint64_t size, unsigned stamp);
 /* Copies device memory to `target` without a lease, for a savepoint. Returns false if the process
- * is not offloaded, the range is not wholly in regions, or the driver has checkpointed a part of it.
- * Any thread. */
+ * is not offloaded, the range is not wholly in regions, or the driver has checkpointed a part of
+ * it. Any thread. */
 GATE_EXPORT int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size);
 
 #endif

@@ -22,6 +22,24 @@ finally:
 """
 PARKING = {"REITOS_STATE_AUTOSAVE": "0.5"}  # the loop is then found before the first turn ends
 PATIENT = "__import__('sys').modules['reitos.state.common.timers'].timers.parking_reach_s = 30"
+# The timer's calls can reach the main thread just after it has left the boundary.
+LATE_POLL = """
+from reitos.autosave.saving.running_cell import RunningCell
+def guarded_and_polled(self, action, guarded=RunningCell._guarded):
+    guarded(self, action)
+    if self.parking.interrupt and not self._activity.is_busy:
+        self.schedule.parking = True
+        self._on_poll(0.0)
+        self.schedule.parking = False
+        self._stop_tracing_unless_due()
+RunningCell._guarded = guarded_and_polled
+"""
+IDLE_CHILD = """
+import subprocess, sys
+source = "import training; m = training.Model(20); m.step(); print(flush=True); input(); print(m.check())"
+child = subprocess.Popen([sys.executable, "-c", source], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+child.stdout.readline()
+"""
 SURROUNDINGS = """
 import ctypes, sqlite3, threading
 database = sqlite3.connect("log.db")
@@ -112,10 +130,21 @@ def test_a_training_goes_on_if_its_memory_cannot_be_copied(offload_lab):
     finish(lab, trainer, cell)
 
 
-@pytest.mark.parametrize("env", [PARKING, {"REITOS_STATE_AUTOSAVE": "0"}], ids=["boundary", "cuda-call"])
-def test_a_training_waits_for_its_memory_and_can_be_interrupted_meanwhile(offload_lab, env):
-    lab = offload_lab(env=env)
-    trainer, cell = train(lab, loop=GUARDED_LOOP)
+def test_a_parked_training_does_not_wait_for_an_idle_child(offload_lab):
+    lab = offload_lab(env=PARKING)
+    trainer, cell = train(lab, IDLE_CHILD, PATIENT)
+    lab.await_savepoint()
+    lab.hand_over(1)
+    finish(lab, trainer, cell)
+    assert trainer.text("print(child.communicate(b'\\n')[0].split())") == "[b'exact']"
+
+
+@pytest.mark.parametrize("place", ["boundary", "cuda-call"])
+def test_a_training_waits_for_its_memory_and_can_be_interrupted_meanwhile(offload_lab, place):
+    lab = offload_lab(env=PARKING if place == "boundary" else {"REITOS_STATE_AUTOSAVE": "0"})
+    trainer, cell = train(lab, PATIENT, LATE_POLL, loop=GUARDED_LOOP)
+    if place == "boundary":
+        lab.await_savepoint()
     lab.keep_away()
     trainer.server.api("POST", f"api/kernels/{trainer.kid}/interrupt", expect=204)
     result = trainer.collect(cell)

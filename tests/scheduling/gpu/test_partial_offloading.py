@@ -11,6 +11,7 @@ import pytest
 from aside_lab import NO_CHECKPOINTS
 from cuda_double import MIB, ML_PYTHON, CudaDouble
 from daemon import BUILD
+from long_cells import pause
 from offload_lab import GPU_MIB, OffloadLab
 from queued_run import torchrun
 from waiting import DEADLINE, scaled, wait_until
@@ -21,6 +22,19 @@ NO_SAVES = {"REITOS_STATE_AUTOSAVE": "0"}
 SETUP = f"import torch, training\nmodel = training.Model({MODEL_MIB})\nmodel.step()"
 # It copies almost nothing, so the doubles' counters show what offloading has copied.
 LOOP = "while training.report():\n    model.view[0, :1].cpu()\nprint(model.check())"
+PARKING = {"REITOS_STATE_AUTOSAVE": "0.5"}
+# Stretches the brief wait for a boundary, as a savepoint does, so that the loop is always parked.
+PATIENT = "\n__import__('sys').modules['reitos.state.common.timers'].timers.parking_reach_s = 30"
+STEPPING = "while training.report():\n    model.step()\nprint(model.check())"
+QUERY = """
+import threading
+def report_wait():
+    while not gate.is_waiting():
+        time.sleep(0.01)
+    training.report("waiting")
+threading.Thread(target=report_wait, daemon=True).start()
+cu.call("cuStreamQuery", None)
+"""
 DRIVERS = [pytest.param(NO_CHECKPOINTS, id="no-pause"), pytest.param({}, id="pause")]
 # A small tensor keeps the large block of a freed one from being trimmed.
 SPLIT_BLOCK = f"""
@@ -65,9 +79,9 @@ print(f"{steps} {digest.hexdigest()}\\n", end="", flush=True)
 UNTIL_STOPPED = "import training\ndef goes_on(rank, steps): return training.report(f'rank{rank}')\n"
 
 
-def train(lab, setup=SETUP):
+def train(lab, setup=SETUP, loop=LOOP):
     trainer = lab.lab.notebook(setup)
-    cell = trainer.c.execute_async(LOOP)
+    cell = trainer.c.execute_async(loop)
     lab.await_steps()
     return trainer, cell
 
@@ -141,6 +155,61 @@ def test_a_copy_that_fails_halfway_leaves_every_tensor_intact(gpu_lab, tmp_path)
     assert lab.used_mib() <= away_mib
     lab.cuda.set(copy_error=0)
     assert trainer.text("print(model.check())") == "exact"
+
+
+def test_a_savepoint_of_a_partly_offloaded_training_has_all_of_its_pieces(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path, env=PARKING)
+    trainer, cell = train(lab, SETUP + PATIENT, STEPPING)
+    lab.await_savepoint()
+    lab.await_steps()
+    release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+    lab.cuda.set(foreign_mib={0: STUDENT_MIB})
+    release()
+    wait_until(lab.cuda.shortages, "an attempt to return", details=lab.log)
+    pid, steps = int(lab.pids()[-1]), len(lab.pids())
+    assert pause(trainer, cell).reply["ename"] == "CellPaused"
+    assert lab.used_mib() > MODEL_MIB // 2 and len(lab.pids()) == steps
+    trainer.kill(pid)
+    lab.cuda.set(foreign_mib={})
+    lab.stop()
+    assert "exact" in trainer.collect(trainer.c.execute_async("%reitos continue")).text
+    assert trainer.text("print(model.steps - 1)") == str(steps)
+
+
+def test_nothing_enters_a_driver_that_has_paused_a_partly_offloaded_process(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={}, env=NO_SAVES)
+    owner = lab.lab.notebook(SETUP, "from reitos.resources import gate\naddress = model.weights.data_ptr()\n"
+                             "target = cu.c.create_string_buffer(model.expected.nbytes)")
+    pid = int(owner.text("print(os.getpid())"))
+    readable = "print(gate.is_offloaded(), gate.read_offloaded(cu.c.addressof(target), address, len(target)))"
+    lab.student.run(f"cu.put(b'mine', {STUDENT_MIB})")
+    assert owner.text(readable) == "True True"
+
+    lab.cuda.set(copy_error=304)  # no more pieces can leave, so the driver takes them
+    lab.student.run("cu.call('cuMemAlloc_v2', cu.c.byref(p := cu.c.c_uint64()), cu.c.c_size_t(170 << 20))")
+    lab.cuda.set(copy_error=0)
+    assert lab.cuda.state(pid) == "checkpointed"
+    assert owner.text(readable) == "False False"
+
+    lab.student.run("cu.call('cuMemFree_v2', p)")
+    lab.cuda.set(foreign_mib={0: 150})
+    query = owner.c.execute_async(QUERY)
+    wait_until((lab.cues / "waiting").exists, "the query to wait in the gate", details=lab.log)
+    owner.server.api("POST", f"api/kernels/{owner.kid}/interrupt", expect=204)
+    assert owner.collect(query).reply["ename"] == "KeyboardInterrupt"
+    lab.cuda.set(foreign_mib={})
+    assert owner.text("print(model.check())") == "exact"
+
+
+def test_a_network_library_can_make_the_memory_operations_of_a_tensor_synchronous(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path)
+    owner = lab.lab.notebook("import torch\nblock = torch.empty(20 << 20, dtype=torch.uint8, device='cuda')")
+    assert owner.text(
+        "BLOCKING_SYNC, SYNC_MEMOPS, flags = 4, 6, cu.c.c_uint(1)\n"
+        "cu.call('cuCtxSetFlags', BLOCKING_SYNC)\n"
+        "cu.call('cuPointerSetAttribute', cu.c.byref(flags), SYNC_MEMOPS, cu.c.c_uint64(block.data_ptr()))\n"
+        "cu.call('cuCtxGetFlags', cu.c.byref(flags))\n"
+        "print(hex(flags.value))") == "0x84"
 
 
 def test_a_block_of_several_pieces_looks_like_one_allocation(gpu_lab, tmp_path):
