@@ -133,13 +133,16 @@ class GpuLab:
         """The residency of each kernel that has GPU memory."""
         return {row["kernel"]: row for row in self.json("devices")["tenants"]}
 
-    def occupy(self, notebook, request="", mib=1):
-        """Starts a cell that keeps using the GPU. Returns the function that finishes it."""
+    def occupy(self, notebook, request="", mib=1, frees=False):
+        """Starts a cell that keeps using the GPU. Returns the function that finishes it.
+
+        If the memory is to be freed, the cell must do that: afterwards its kernel may be evicted.
+        """
         flag = self.folder / f"{notebook.name}.busy"
         cell = notebook.c.execute_async(f"{request}p = cu.put(b'busy', {mib})\n"
                                         f"open({str(flag)!r}, 'w').close()\n"
                                         f"while os.path.exists({str(flag)!r}): cu.get(p); time.sleep(0.01)\n"
-                                        "print(cu.get(p))")
+                                        f"print(cu.get(p))\nif {frees}: cu.free(p)")
         wait_until(flag.exists, "the cell to get the GPU")
 
         def finish():

@@ -100,10 +100,9 @@ def test_only_the_missing_bytes_move_and_their_staging_memory_is_reused(gpu_lab,
     trainer, cell = train(lab)
     pid, before = int(lab.pids()[-1]), lab.cuda.bytes_to_host()
     for _ in range(2):
-        release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+        release = lab.lab.occupy(lab.student, mib=STUDENT_MIB, frees=True)
         assert pid in lab.cuda.processes() and lab.used_mib() > MODEL_MIB
         release()
-        lab.student.run("cu.free(p)")
         lab.await_steps()
     assert 0 < lab.cuda.bytes_to_host() - before < 2 * STUDENT_MIB * MIB
     calls = lab.cuda.calls(pid)
@@ -126,12 +125,11 @@ def test_more_leaves_when_a_request_grows(gpu_lab, tmp_path, knobs):
 def test_free_blocks_are_not_copied_unless_they_have_been_used_again(gpu_lab, tmp_path):
     lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
     owner = lab.lab.notebook(SPLIT_BLOCK)
-    release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+    release = lab.lab.occupy(lab.student, mib=STUDENT_MIB, frees=True)
     assert "offloading GPU memory" in lab.log() and "cannot offload" not in lab.log()
     release()
     assert lab.cuda.bytes_to_host() < 25 * MIB  # with the save of the model
 
-    lab.student.run("cu.free(p)")
     owner.run("second = training.Model(170)\nsecond.step()")
     lab.borrow()
     assert owner.text("print(model.check(), second.check())") == "exact exact"
@@ -264,14 +262,13 @@ def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu
         lab.await_steps(*names)
         partial = whole = 0
         while partial < times:
-            release = lab.lab.occupy(lab.student, mib=STUDENT_MIB)
+            release = lab.lab.occupy(lab.student, mib=STUDENT_MIB, frees=True)
             if lab.used_mib() > GPU_MIB * 3 // 4:
                 partial += 1
             else:  # a rank that waits for memory cannot reach a boundary, so the driver pauses the job
                 whole += 1
                 assert "a rank needs the GPU" in lab.log() and whole < times
             release()
-            lab.student.run("cu.free(p)")
             lab.await_steps(*names)
         lab.stop()
         output = await_output()
