@@ -441,12 +441,16 @@ class Handlers:
         module = getattr(v, "__module__", None) or getattr(type(v), "__module__", None)
         if find(module, name) is v or attribute(module, name) is v:
             return AS_GLOBAL, module, name
-        if find(found_in.get(name), name) is v:
-            return AS_GLOBAL, found_in[name], name
+        if name in found_in and find(*found_in[name]) is v:
+            return AS_GLOBAL, *found_in[name]
+        package = str(module).partition(".")[0] + "."
         for module, m in list(sys.modules.items()):
-            if isinstance(m, types.ModuleType) and vars(m).get(name) is v and find(module, name) is v:
-                found_in[name] = module
-                return AS_GLOBAL, module, name
+            # Its own package may offer it only under another name: torch.linalg.norm is `linalg_norm`.
+            members = vars(m) if isinstance(m, types.ModuleType) else {}
+            for alias in list(members) if module.startswith(package) else [name]:
+                if members.get(alias) is v and find(module, alias) is v:
+                    found_in[name] = module, alias
+                    return AS_GLOBAL, module, alias
         raise Unsaveable(stored_reason("unsaved-not-importable", name=name))
 
     def libraries(self, modules):

@@ -1,0 +1,24 @@
+"""A native function is restored although its package offers it only under another name."""
+
+import os
+import subprocess
+
+from cuda_double import ML_PYTHON
+from daemon import BUILD
+from waiting import DEADLINE
+
+CHECK = """
+import tempfile, torch, reitos.state
+
+saved = {"norm": torch.linalg.norm, "expm1": torch.special.expm1, "fft": torch.fft.fft}
+loaded = {}
+with tempfile.TemporaryFile() as image:
+    reitos.state.save(saved, image.fileno())
+    reitos.state.load(image.fileno(), loaded)
+assert {name: loaded.get(name) for name in saved} == saved, loaded
+"""
+
+
+def test_functions_of_pytorchs_submodules():
+    subprocess.run([ML_PYTHON, "-c", CHECK], check=True, timeout=DEADLINE,
+                   env={**os.environ, "PYTHONPATH": str(BUILD / "python")})
