@@ -47,6 +47,12 @@ assert observe(lambda kept: [weight * weight]) == [False, True, True]
 assert not any(observe(differentiate))
 assert not any(observe(lambda kept: [kept[0] * weight])), "the next layer keeps the graph"
 assert not any(observe(lambda kept: [*kept, weight * weight])), "an episode collects its terms"
+
+graphs, copy = PendingGraphs(), weight.clone()
+assert not graphs._is_abandoned(copy)
+weight.grad = torch.ones(1)
+torch.optim.SGD([weight]).step()
+assert graphs._is_abandoned(copy), "an average of the weights keeps such copies"
 """
 
 

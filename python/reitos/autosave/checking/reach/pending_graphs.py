@@ -34,7 +34,7 @@ from reitos.state.saving.effects import Walk
 DIFFERENTIATES = {"backward", "manual_backward", "grad"}
 OBJECTS_MAX = 20_000  # visited in one search
 ITEMS_MAX = 200  # of one container, from each end
-ABANDONED_S = 60  # a graph that has waited this long is taken to be a leftover, such as that of p.clone()
+ABANDONED_S = 60  # a graph that has waited this long is taken to be a leftover
 
 
 def _may_differentiate_anything(frame: types.FrameType) -> bool:
@@ -130,7 +130,7 @@ class Fate:
 class PendingGraphs:
     def __init__(self) -> None:
         self._fates: dict[Site, Fate] = {}
-        self._first_seen: dict[int, tuple[weakref.ref[object], float]] = {}
+        self._first_seen: dict[int, tuple[weakref.ref[object], float, int | None]] = {}
 
     def exist(self, levels: list[Level], site: Site | None = None) -> bool:
         """Returns whether a graph awaits backward(). `site` is the boundary, if the levels are at one."""
@@ -150,7 +150,7 @@ class PendingGraphs:
                 differentiates = True
         with torch._C.DisableTorchFunction():
             tensors = [tensor for tensor in _tensors_in(roots, torch.Tensor)
-                       if autograd.graph_status(tensor) == autograd.LIVE and self._age(tensor) < ABANDONED_S]
+                       if autograd.graph_status(tensor) == autograd.LIVE and not self._is_abandoned(tensor)]
             return bool(tensors) and not (site and self._are_leftovers(tensors, site))
 
     def _are_leftovers(self, tensors: list[object], site: Site) -> bool:
@@ -173,8 +173,15 @@ class PendingGraphs:
         live = frame_reader.live_at(body, (BEFORE, number_of(statement)))
         return [name for name in autograd.variables_with_live_graphs(namespace) if name in live]
 
-    def _age(self, tensor: object) -> float:
+    def _is_abandoned(self, tensor: Any) -> bool:
+        """Returns whether the graph has waited for long, or has outlived an update of its parameter.
+
+        torch-ema keeps p.clone() from each evaluation to the next, and a stop cannot wait for that.
+        """
         key, table, now = id(tensor), self._first_seen, unqueued_clock()
+        leaf = getattr(tensor.grad_fn.next_functions[0][0], "variable", None)
+        version = getattr(leaf, "_version", None)
         if key not in table:
-            table[key] = weakref.ref(tensor, lambda _: table.pop(key)), now
-        return now - table[key][1]
+            table[key] = weakref.ref(tensor, lambda _: table.pop(key)), now, version
+        _, first_seen, first_version = table[key]
+        return now - first_seen >= ABANDONED_S or version != first_version
