@@ -16,6 +16,9 @@
 
 #define ASK "reitos_sleep_request"
 #define RESTART_PAYLOAD "reitos_restart"
+/* For this long after a cell, an autograd graph prevents an eviction. Most graphs are never used,
+ * and one must not keep a training off its GPU for ever. */
+#define DOUBTS_US (60 * 1000000LL)
 #define MARK "asleep"     /* in <dir>/began: it has ended itself for this */
 #define ANSWER_MS 5000    /* to the second question */
 #define QUIET_US 200000   /* answers to what was sent may be on their way */
@@ -95,7 +98,8 @@ static void ask(struct kernel *k, int now)
         k->sleep->leaves || checks, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
     if (k->sleep->restarted && !k->sleep->leaves)
         json_object_set_new(content, "restart", json_true());
-    json_object_set_new(content, "evicted", json_boolean(kernel_lease_yields(k)));
+    bool is_recent = k->sleep->asked_us - k->stir_us < DOUBTS_US;
+    json_object_set_new(content, "evicted", json_boolean(kernel_lease_yields(k) && is_recent));
     if (json_get_bool(content, "leaves", 0))
         json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);

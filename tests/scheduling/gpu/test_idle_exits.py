@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from aside_lab import NO_CHECKPOINTS
-from waiting import wait_until
+from waiting import scaled, wait_until
 
 # A trial restore sees no GPU. It cannot finish while the file exists.
 HELD_TRIAL = '''
@@ -78,6 +78,13 @@ def test_an_autograd_graph_prevents_an_eviction(gpu_lab):
     wait_until(lambda: "autograd graph" in lab.text("devices"), "the kernel to refuse")
     student.run("loss.backward()")
     assert other.collect(request).status == "ok"
+
+
+@pytest.mark.extended
+def test_an_unused_autograd_graph_does_not_block_others_for_ever(gpu_lab):
+    lab = gpu_lab(shared=True, torch=True, knobs=NO_CHECKPOINTS)
+    lab.notebook("import torch\nloss = torch.nn.Linear(4, 1)(torch.ones(4)).sum()", LEAVE_CONTEXT)
+    lab.notebook().run(FILL_GPU, timeout=scaled(180))
 
 
 @pytest.mark.parametrize("brokered", [False], ids=["local"])  # a broker shares the GPU
