@@ -27,7 +27,7 @@ from reitos.autosave.walk import protocols
 from reitos.autosave.walk.arrays import Memories, Storage
 from reitos.autosave.walk.graph import ATOMS, Call, Gap, Node, SavedState, children_of, is_made
 from reitos.autosave.walk.loading import Loader
-from reitos.autosave.walk.pairing import Pairing, Path
+from reitos.autosave.walk.pairing import PATH_MAX, Pairing, Path
 from reitos.autosave.walk.pairs import Attributes, Mismatch, Pair, Refilled
 from reitos.autosave.walk.protocols import Imported
 from reitos.state.common import deviations
@@ -84,8 +84,18 @@ def _name_own(paths: list[Path]) -> str:
 
     A variable that the loop does not need counts as a library's, but the user knows its name.
     """
-    names: str = abridged([f"`{path}`" for path in paths if not path.is_in_library or not path.parent])
+    own = [_describe(path) for path in paths if not path.is_in_library or not path.parent]
+    names: str = abridged(list(dict.fromkeys(own)))
     return names
+
+
+def _describe(path: Path) -> str:
+    """Names only the variable if the path is too long to be shown whole."""
+    if len(str(path)) <= PATH_MAX:
+        return f"`{path}`"
+    while path.parent:
+        path = path.parent
+    return f"parts of `{path}`"
 
 
 class FloorPairing(Pairing):
