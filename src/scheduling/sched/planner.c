@@ -82,6 +82,7 @@ uint64_t planner_candidates(const struct sched *s, const struct cell *c, const s
     uint64_t all = n->size.devices == SCHED_DEVICES ? ~0ULL : (1ULL << n->size.devices) - 1;
     uint64_t permitted = all & ~n->withheld & users_devices(&s->users, k->user);
     permitted &= ~(residents_avoided(s, c, n) | residues_closed_devices(s, c));
+    permitted &= ~n->draining | occupied_devices(s, c);
     uint64_t required = required_devices(s, c);
     if (required && n->number != k->node)
         return 0;
@@ -385,10 +386,25 @@ static void carry_out(struct sched *s, int64_t now, struct cell *c, struct plan 
         planner_demand_release(s, k, 0);
 }
 
-/* Only tenants that have refused to leave stand between the request and its devices. */
+/* Returns the time until which new cells go before a run that awaits its return. */
+static int64_t return_cutoff(const struct sched *s, const struct cell *c)
+{
+    if (c->state == CELL_PAUSED)
+        return c->waiting_since + s->conf.quantum_us;
+    return suspension_cutoff(s, c);
+}
+
+/* Only tenants that have refused to leave stand between the request and its devices.
+ *
+ * A late or withdrawn exit counts as a refusal too. While a run is due to return, no new context
+ * may then join the device, or each would have to exit in turn, and a class would never let the run
+ * back. That ends after some quanta, because the refusal may last. */
 static void blame_refusals(struct sched *s, int64_t now, const struct cell *c, struct plan plan)
 {
     struct victims victims;
+    bool drains =
+        planner_awaits_return(s, now, c) && planner_reached(s, now, return_cutoff(s, c)) &&
+        !planner_reached(s, now, return_cutoff(s, c) + STARVATION_QUANTA * s->conf.quantum_us);
     for (uint64_t rest = plan.devices; rest; rest &= rest - 1) {
         unsigned device = (unsigned)__builtin_ctzll(rest);
         if (!victims_choose(s, now, c, plan.node, device,
@@ -396,9 +412,13 @@ static void blame_refusals(struct sched *s, int64_t now, const struct cell *c, s
                             HORIZON_REFUSED, &victims))
             continue;
         for (uint32_t i = 0; i < victims.count; i++)
-            if (victims.items[i].horizon == HORIZON_REFUSED)
+            if (victims.items[i].horizon == HORIZON_REFUSED) {
                 ask_victim(s, now, &victims.items[i]);
+                drains &= !residues_cannot_leave(victims.items[i].kernel);
+            }
     }
+    if (drains)
+        plan.node->draining |= plan.devices;
 }
 
 /* A cell that cannot grow where it is must not keep what it has from the cells that it waits for.
@@ -484,14 +504,6 @@ static bool has_had_turn(const struct sched *s, const struct cell *c)
 bool planner_awaits_return(const struct sched *s, int64_t now, const struct cell *c)
 {
     return has_had_turn(s, c) && (c->state == CELL_PAUSED || suspension_is_returning(s, now, c));
-}
-
-/* Returns the time until which new cells go before a run that awaits its return. */
-static int64_t return_cutoff(const struct sched *s, const struct cell *c)
-{
-    if (c->state == CELL_PAUSED)
-        return c->waiting_since + s->conf.quantum_us;
-    return suspension_cutoff(s, c);
 }
 
 /* A starving request is promised the memory of running cells too, so that none overtakes it. */
@@ -648,7 +660,7 @@ void planner_begin(struct sched *s, int64_t now)
     struct planner *p = &s->planner;
     unsigned failures = 0;
     for (uint32_t i = 0; p->has_marks && i < s->nodes.n; i++)
-        node_at(s, i)->crowded = 0;
+        node_at(s, i)->crowded = node_at(s, i)->draining = 0;
     p->has_marks = false;
     p->pass++;
     size_t count = order_requests(s, now);

@@ -116,6 +116,7 @@ struct node {
     /* see sharing.h */
     struct list residents; /* kernels with `left`, longest idle first */
     uint64_t crowded;      /* devices on which a request waits for memory */
+    uint64_t draining;     /* devices that take no new tenant, so that a run can return */
     /* During a pass of the planner, in thousandths: taken from `left` for waiting requests, and
      * coming free but not promised yet. */
     uint16_t promised[SCHED_DEVICES], surplus[SCHED_DEVICES];

@@ -254,6 +254,23 @@ static void test_the_least_recently_used_context_that_can_leave_does(void **stat
     assert_int_equal(training->phase, GRANTED);
 }
 
+static void test_a_late_exit_lets_no_new_context_delay_the_training(void **state)
+{
+    (void)state;
+    struct actor *training = start_training(TRAINING), *late = start_student(training, 200);
+    late->traits = (struct sched_tenant){
+        .elastic = true, .context = CONTEXT, .eviction = SCHED_EVICTION_REFUSED};
+    describe(late);
+    end(late);
+    pass(SCHED_QUANTUM_US + SECOND);
+    struct actor *newcomer = add(40);
+    submit(newcomer);
+    assert_int_equal(newcomer->phase, WAITING);
+    assert_int_equal(keep(training), SCHED_WHOLE - 200);
+    pass(6 * SCHED_QUANTUM_US); /* the refusal has lasted */
+    assert_true(keep(training) < SCHED_WHOLE - 200);
+}
+
 static void test_a_kernel_that_cannot_leave_needs_room_for_its_context(void **state)
 {
     (void)state;
@@ -500,6 +517,7 @@ int main(void)
         TEST(test_a_small_pause_is_preferred_to_a_cheap_suspension),
         TEST(test_idle_contexts_outlast_a_wait_for_the_training),
         TEST(test_the_least_recently_used_context_that_can_leave_does),
+        TEST(test_a_late_exit_lets_no_new_context_delay_the_training),
         TEST(test_a_kernel_that_cannot_leave_needs_room_for_its_context),
         TEST(test_new_cells_pass_an_absent_run_for_one_quantum),
         TEST(test_the_work_of_students_is_not_charged),
