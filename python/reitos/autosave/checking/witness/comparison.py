@@ -30,7 +30,7 @@ from reitos.autosave.checking.witness.probes import Probe
 from reitos.autosave.checking.witness.samples import Fingerprint, take
 from reitos.autosave.checking.witness.steps import StepRecord, Witness
 from reitos.autosave.checking.witness.volatile import Volatile
-from reitos.state.common.measurements import MEASUREMENT
+from reitos.state.common.measurements import MEASUREMENT, is_timing
 
 LOSS = "loss"  # as a role
 FIRST_NAMED = probes.BATCH, probes.GENERATOR, LOSS, probes.PARAMETER, probes.STATE, probes.CARRIED, probes.OTHER
@@ -155,10 +155,12 @@ class Comparison:
             return self._find_volatile().containers.isdisjoint(probe.words)
         is_result = self._is_result(difference)
         # In a loop that trains nothing, a number such as `car.speed` is the state itself.
-        is_new = probe.role == probes.OTHER and difference.baseline is None
-        if (is_result or is_new) and MEASUREMENT.search(" ".join(probe.words)):
+        name = " ".join(probe.words)
+        if probe.role == probes.OTHER and is_timing(name):
             return False
         if is_result:
+            if MEASUREMENT.search(name):
+                return False
             is_field = bool(probe.keys) and probes.LAST not in probe.keys  # which any thread can reach
             if step.has_threads and is_field and self._find_volatile().meters.isdisjoint(probe.words):
                 return False
