@@ -163,7 +163,8 @@ static void leave_queue(void)
     connection_close();
     gated = false;
     client_page->metered = 0;
-    client_page->drained = client_page->is_checkpointed = false;
+    client_page->drained = 0;
+    client_page->is_checkpointed = false;
     client_page->backing = GATE_BACK_NONE;
     client_page->flags |= GATE_OPEN | GATE_RESIDENT;
 }
