@@ -5,8 +5,10 @@ See record_jobs.py.
 
 import json
 import shutil
+import time
 
 import pytest
+from clock import Clock
 from daemon import BUILD
 from job_cases import Job
 from record_in_place import PLACE, extracted_in_place
@@ -118,7 +120,10 @@ def test_savepoint_with_gaps_is_rebuilt(reitos):
 
 
 @with_archives("fork")
-def test_fork_continues_and_its_original_can_be_forked_again(reitos):
+def test_fork_continues_and_its_original_can_be_forked_again(reitos, tmp_path):
+    # The original's savepoints are kept for a day after it has finished, and the fixture grows older.
+    age = time.time() - (PLACE / "job.json").stat().st_mtime
+    reitos.env.update(Clock(tmp_path, 3600 - age).env)
     assert_continues(reitos, fork=[4, 5])
     reitos("run", *reitos.job.command.replace("low", "other").split())
     assert take_steps(reitos.work) == {"fork": REMAINING}
