@@ -19,7 +19,7 @@ MEASUREMENT = re.compile(r"""
     | (/|\d[ ]?|_per_)s\b  # as in "it/s"
     | (?<![\w'])t\b  # the seconds of an episode in Gymnasium
 """, re.VERBOSE)
-AMBIGUOUS = re.compile(r"speed|eta|mem|util|t$", re.IGNORECASE)  # these also name what a program simulates
+AMBIGUOUS = re.compile(r"speed|eta|t$", re.IGNORECASE)  # these also name what a program simulates
 
 
 def is_timing(name: str) -> bool:
