@@ -219,7 +219,8 @@ class Protection:
             return
         self._cause = why
         self._update()
-        if code_of(why) in BUSY_CODES and self._is_before_training():
+        # A program that the script waits for may be the training itself, so that is reported.
+        if code_of(why) in LONG_STEP_CODES and self._is_before_training():
             return
         execution = self._execution
         if execution.where:
