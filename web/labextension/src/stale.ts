@@ -6,7 +6,7 @@ import { KernelMessage } from '@jupyterlab/services';
 import { Debouncer } from '@lumino/polling';
 
 import { plural } from '../../common/format';
-import { confirmPlan, NOTICE_MS, showText } from './actions';
+import { confirmPlan, NOTICE_MS, showText, released } from './actions';
 import { type KernelStatus, requestKernel } from './api';
 import type { StatusMonitor } from './monitor';
 
@@ -146,7 +146,7 @@ export class StaleCells {
     this.markedFor = subject;
     try {
       const { state } = await requestKernel<KernelStatus>(kernel.id, 'status');
-      if (state !== 'idle' || (await this.query()).pending) this.markedFor = '';
+      if (state !== 'idle' || released.has(kernel) || (await this.query()).pending) this.markedFor = '';
     } catch (error) {
       this.markedFor = ''; // the kernel or daemon is restarting; the next poll retries
       console.warn('REITOS: cannot find stale cells', error);
