@@ -115,8 +115,8 @@ static void put_kernels(const struct gw *gw, struct buf *b)
     list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         const char *type = json_get_str(k->model, "name", "");
         const char *state = json_get_str(k->model, "state", "starting"); /* also "asleep" */
-        json_object_set_new(by_type, type, json_integer(json_get_int(by_type, type, 0) + 1));
-        json_object_set_new(by_state, state, json_integer(json_get_int(by_state, state, 0) + 1));
+        json_set_int(by_type, type, json_get_int(by_type, type, 0) + 1);
+        json_set_int(by_state, state, json_get_int(by_state, state, 0) + 1);
     }
     const struct {
         const char *name, *label, *help;
@@ -196,10 +196,7 @@ static void put_cluster(const struct gw *gw, struct buf *b)
           "Kernels of this node whose latest version has no replica.",
           (double)json_get_int(own_load, "under_replicated", 0));
     head(b, "reitos_node_up", "gauge", "1 if this node receives the named node's heartbeats.");
-    size_t i;
-    json_t *node;
-    json_array_foreach(nodes, i, node)
-    {
+    json_foreach_item(node, nodes) {
         buf_add(b, "reitos_node_up{node=\"");
         put_label(b, json_get_str(node, "name", ""));
         buf_add(b, "\"} %d\n", json_get_bool(node, "up", 0));
@@ -238,5 +235,5 @@ static void get_metrics(struct gw *gw, struct http_req *r, const char *const *p)
 
 const struct route metrics_routes[] = {
     {METHOD(GET), "metrics", get_metrics, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

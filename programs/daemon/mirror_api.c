@@ -63,7 +63,7 @@ static void post_flush(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route mirror_routes[] = {
     {METHOD(GET), "reitos/api/mirror", get_mirror, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/mirror/flush", post_flush, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };
 
 static void on_changes(void *arg, int all, const struct meta_kv *kv, size_t n)

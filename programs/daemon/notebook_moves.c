@@ -85,5 +85,5 @@ static void post_share(struct gw *gw, struct http_req *r, const char *const *par
 const struct route notebook_moves_routes[] = {
     {METHOD(POST), "reitos/api/kernels/{}/notebooks", post_share, NULL, 0},
     {METHOD(POST), "reitos/api/notebook-moves", post_move, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

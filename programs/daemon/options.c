@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "daemon/lifecycle.h"
 #include "gateway/kernels/quotas.h"
 #include "node/timeouts.h"
@@ -29,8 +30,8 @@ static int normalise_base_url(struct daemon *d, struct err *e)
 
 static int is_loopback(const char *listen)
 {
-    return !strncmp(listen, "unix:", 5) || !strncmp(listen, "127.", 4) ||
-           !strncmp(listen, "[::1]:", 6) || !strncmp(listen, "localhost:", 10);
+    return text_starts_with(listen, "unix:") || text_starts_with(listen, "127.") ||
+           text_starts_with(listen, "[::1]:") || text_starts_with(listen, "localhost:");
 }
 
 int daemon_check_conf(struct daemon *d, struct err *e)
@@ -39,7 +40,7 @@ int daemon_check_conf(struct daemon *d, struct err *e)
     int tls = *c->tls_cert != '\0';
     if (tls != (*c->tls_key != '\0'))
         return err_set(e, ERR_CONFIG, "tls-cert and tls-key must be set together");
-    if (strncmp(c->listen, "unix:", 5) != 0 && !strchr(c->listen, ':'))
+    if (!text_starts_with(c->listen, "unix:") && !strchr(c->listen, ':'))
         return err_set(e, ERR_CONFIG, "listen: %s is neither ADDR:PORT nor unix:PATH", c->listen);
     if (!is_loopback(c->listen) && !tls && !c->allow_remote)
         return err_set(e, ERR_CONFIG,

@@ -75,7 +75,7 @@ static json_t *list_runs(const struct gw *gw, struct run_table *table)
         add_notebook(gw, row);
     if (table->sources.store)
         store_usage(table->sources.store, &usage);
-    json_object_set_new(list, "stored", json_integer((json_int_t)usage.bytes));
+    json_set_int(list, "stored", (json_int_t)usage.bytes);
     return list;
 }
 
@@ -290,5 +290,5 @@ const struct route runs_routes[] = {
     {METHOD(GET), "reitos/api/runs/{}", get_run, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(DELETE), "reitos/api/runs/{}", delete_run, NULL, 0},
     {METHOD(POST), "reitos/api/runs/{}/pause", post_pause, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

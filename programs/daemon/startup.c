@@ -11,6 +11,7 @@
 #include "base/config/data_folder.h"
 #include "base/files/disk_reserve.h"
 #include "base/files/store_problem.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -157,11 +158,11 @@ static int start_http(struct daemon *d, struct err *e)
 static char *public_url(const struct daemon *d)
 {
     const struct conf *c = &d->conf;
-    if (!strncmp(c->listen, "unix:", 5))
+    if (text_starts_with(c->listen, "unix:"))
         return xasprintf("%s%s", c->listen, d->base_url);
     const char *colon = strrchr(c->listen, ':');
     int hostlen = colon ? (int)(colon - c->listen) : (int)strlen(c->listen);
-    int any = !strncmp(c->listen, "0.0.0.0", 7) || !strncmp(c->listen, "[::]", 4);
+    int any = text_starts_with(c->listen, "0.0.0.0") || text_starts_with(c->listen, "[::]");
     return xasprintf("http%s://%.*s:%d%s", *c->tls_cert ? "s" : "", any ? 9 : hostlen,
                      any ? "127.0.0.1" : c->listen, http_server_port(d->gw.http), d->base_url);
 }
@@ -180,7 +181,7 @@ static int write_address(struct daemon *d, struct err *e)
                                   d->conf.price_device, "price_energy", d->conf.price_energy, "pue",
                                   d->conf.pue));
     if (cluster_node(&d->gw))
-        json_object_set_new(info, "node", json_string(node_name(cluster_node(&d->gw))));
+        json_set_str(info, "node", node_name(cluster_node(&d->gw)));
     autofree char *text = json_text(info);
     autofree char *path = xasprintf("%s/run/reitosd.json", d->gw.data);
     autofree char *served = xasprintf("%s/served", d->gw.data); /* stays, for reitos log */

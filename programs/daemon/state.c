@@ -7,6 +7,7 @@
 #include "base/config/private_shim.h"
 #include "base/files/disk_reserve.h"
 #include "base/files/store_problem.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "cluster/cluster.h"
@@ -159,11 +160,11 @@ static int read_question(struct http_req *r, json_t **ret, struct err *e)
     for (size_t i = 0; i < COUNTOF(keys); i++) {
         const char *v = http_query(r, keys[i]);
         if (v)
-            json_object_set_new(q, keys[i], json_string(v));
+            json_set_str(q, keys[i], v);
     }
     const char *limit = http_query(r, "limit");
     if (limit)
-        json_object_set_new(q, "limit", json_integer(strtoll(limit, NULL, 10)));
+        json_set_int(q, "limit", strtoll(limit, NULL, 10));
     *ret = q;
     return 0;
 }
@@ -310,10 +311,8 @@ static void on_histories(void *arg, const struct err *e, const json_t *answer)
         http_reply_err(l->r, e);
         return;
     }
-    json_t *rows = json_deep_copy(answer), *row;
-    size_t i;
-    json_array_foreach(rows, i, row)
-    {
+    json_t *rows = json_deep_copy(answer);
+    json_foreach_item(row, rows) {
         json_object_set_new(row, "notebook",
                             state_served_path(l->gw, json_get_str(row, "path", NULL)));
     }
@@ -358,7 +357,7 @@ const struct route state_routes[] = {
     {METHOD(POST), "reitos/api/store/gc", post_gc, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/store/histories", get_histories, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(DELETE), "reitos/api/store/histories/{}", delete_history, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };
 
 static void enforce_limit(struct gw *gw);
@@ -485,7 +484,7 @@ static int open_store(struct gw *gw, struct err *e)
                                .life = life,
                                .arg = gw};
     /* One node's small disk must not prune the versions of a whole cluster. */
-    if (*gw->conf->mirror || (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0))
+    if (*gw->conf->mirror || (!*gw->conf->nodes && !text_starts_with(gw->conf->meta, "etcd:")))
         c.space_budget = gw->conf->space_budget;
     return rc < 0 ? rc : statechan_new(&c, &gw->statechan, e);
 }
@@ -546,7 +545,7 @@ void state_begin(struct gw *gw)
     if (gw->conf->state)               /* first, because it imports the mirror's records */
         begin(gw, 0);
     /* Each node of a cluster has its own replica of a file, so only the path identifies it. */
-    if (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0)
+    if (!*gw->conf->nodes && !text_starts_with(gw->conf->meta, "etcd:"))
         lineages_track_files(gw->lineages, gw->loop, gw->data, gw->root.path);
     gw->notebook_written = on_notebook_written;
 }

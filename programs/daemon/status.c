@@ -38,16 +38,14 @@ static void get_status(struct gw *gw, struct http_req *r, const char *const *p)
 static int permissions_ok(const json_t *asked)
 {
     const char *key;
-    json_t *actions, *action;
-    size_t i;
+    json_t *actions;
     if (!json_is_object(asked))
         return 0;
     json_object_foreach((json_t *)asked, key, actions)
     {
         if (!json_is_array(actions))
             return 0;
-        json_array_foreach(actions, i, action)
-        {
+        json_foreach_item(action, actions) {
             if (!json_is_string(action))
                 return 0;
         }
@@ -132,5 +130,5 @@ const struct route status_routes[] = {
     {METHOD(GET), "api/spec.yaml", get_spec, NULL, QUIET},
     {METHOD(POST), "api/shutdown", post_shutdown, NULL, 0},
     {METHOD(POST), "api/security/csp-report", post_csp_report, NULL, ROUTE_PUBLIC | QUIET},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

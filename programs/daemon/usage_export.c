@@ -107,5 +107,5 @@ static void post_usage(struct gw *gw, struct http_req *r, const char *const *p)
 
 const struct route usage_export_routes[] = {
     {METHOD(POST), "reitos/api/nodes/{}/usage", post_usage, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

@@ -1,5 +1,8 @@
 """reitos.load(): chooses a version, has `reitos export` copy it to a temporary file, and takes a variable out.
 
+The first copy leaves out the large arrays that the variable does not refer to. If its code turns out to read
+one of them, the whole version is copied.
+
 The command reads the data folder directly and without a lock, so it works with or without a server. The store
 may prune a savepoint between the choice and the copy, which is reported like any version that is missing.
 """
@@ -103,7 +106,8 @@ def _run_command(verb: str, *arguments: str, output: IO[bytes] | int = subproces
     return done.stdout
 
 
-def _read_log(source: Source, count: int) -> Any:
+def read_log(source: Source, count: int) -> Any:
+    """Returns the JSON of `reitos log` with that many versions. Raises LookupError."""
     return json.loads(_run_command("log", "--output=json", f"--lines={count}", *source.operands))
 
 
@@ -111,24 +115,24 @@ def _show(source: Source, version: str | int) -> Any:
     try:
         return json.loads(_run_command("show", "--output=json", *source.operands, str(version)))
     except LookupError as error:
-        log = _read_log(source, 10)  # raises if the source has no versions at all
+        log = read_log(source, 10)  # raises if the source has no versions at all
         known = [*(log["tags"] or ()), *(str(entry["version"]) for entry in log["versions"])]
         raise LookupError(f"{source.path}: {error}. Its tags and latest versions: {', '.join(known)}") from None
 
 
-def _generations(path: str) -> dict[str, int]:
-    """Returns the versions of a rank's savepoints, by the generation that all ranks give them."""
+def _generations(path: str) -> dict[tuple[str, int], int]:
+    """Returns the versions of a rank's savepoints, by the generation that all ranks give them, and its size."""
     source = Source(path, None, _read_run_file(path))
     if source.run is None:
         return {}
     try:
-        named = _read_log(source, 1).get("autosaves") or {}
+        named = read_log(source, 1).get("autosaves") or {}
     except LookupError:  # it has no versions here
         return {}
     found = {}
     for number in {number for key, number in named.items() if key.startswith(source.run["reitos_run"])}:
         if label := (_show(source, number).get("autosave") or {}).get("ranks"):
-            found[label["generation"]] = number
+            found[label["generation"], label["size"]] = number
     return found
 
 
@@ -143,7 +147,8 @@ def _common_savepoint(path: str) -> int | None:
         return None
     for other in glob.glob(glob.escape(rank[1]) + ".rank*.resume"):
         if theirs := _generations(other):
-            own = {generation: number for generation, number in own.items() if generation in theirs}
+            index = int(other.split(".")[-2].removeprefix("rank"))  # the job may have had more ranks before
+            own = {key: number for key, number in own.items() if key in theirs or key[1] <= index}
     if not own:
         raise LookupError(f"The ranks of {path} have no savepoint in common. Choose one of its versions, as in "
                           f"{path}:VERSION; `reitos log` lists them.")
@@ -157,7 +162,7 @@ def _choose_version(source: Source, name: str) -> tuple[int, bool]:
         return _show(source, source.version)["version"], False
     if (common := _common_savepoint(source.path)) is not None:
         return common, False
-    log = _read_log(source, 1)
+    log = read_log(source, 1)
     named = log.get("autosaves") or {}
     if source.run:
         named = {key: number for key, number in named.items() if key.startswith(source.run["reitos_run"])}
@@ -191,23 +196,29 @@ def load_from(source: Source, name: str) -> Any:
     imports.install()
     version, only_locals = _choose_version(source, name)
     known_keys.folder = known_keys.folder or _show(source, version).get("key_folder", "")
-    namespace, place = extraction.new_namespace(), f"{source.path}:{version}"
-    if source.script:
-        namespace["__file__"] = source.script
+    place = f"{source.path}:{version}"
     folder = os.path.dirname(os.path.abspath(source.script or source.path))
-    with tempfile.TemporaryFile(prefix="reitos-version-") as image:
-        try:
-            _run_command("export", *source.operands, str(version), output=image)
-        except LookupError as error:
-            raise RuntimeError(f"Cannot copy {place} to {tempfile.gettempdir()}: {error}") from None
-        try:
-            found = extraction.extract([image.fileno()], [name], namespace, folder, only_locals)
-        except extraction.Unavailable as error:
-            why = error.why
-            if only_locals and error.is_absent:
-                why = f"it is not in the latest state. In that earlier savepoint, {why}"
-            kind = LookupError if error.is_absent else RuntimeError
-            raise kind(f"Cannot load {name} from {place}: {why}.") from None
+    imported = set(sys.modules)
+    for options in [f"--for={name}"], []:
+        namespace = extraction.new_namespace()
+        if source.script:
+            namespace["__file__"] = source.script
+        with tempfile.TemporaryFile(prefix="reitos-version-") as image:
+            try:
+                _run_command("export", *options, *source.operands, str(version), output=image)
+            except LookupError as error:
+                raise RuntimeError(f"Cannot copy {place} to {tempfile.gettempdir()}: {error}") from None
+            try:
+                found = extraction.extract([image.fileno()], [name], namespace, folder, only_locals, imported)
+                break
+            except extraction.Incomplete:
+                continue
+            except extraction.Unavailable as error:
+                why = error.why
+                if only_locals and error.is_absent:
+                    why = f"it is not in the latest state. In that earlier savepoint, {why}"
+                kind = LookupError if error.is_absent else RuntimeError
+                raise kind(f"Cannot load {name} from {place}: {why}.") from None
     if only_locals:
         found.notes.insert(0, "It is a local variable, taken from the last savepoint that has any.")
     for note in found.notes:

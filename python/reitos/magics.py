@@ -6,7 +6,8 @@
     %reitos show [VERSION]         show a version's cell and variables
     %reitos diff [FROM [TO]]       list the variables that differ; TO defaults to head
     %reitos why NAME               show the cell that last changed a variable
-    %reitos stale [NOTEBOOK]       list the cells whose results are out of date
+    %reitos stale [NOTEBOOK]       list the cells whose results are out of date; --rewind
+                                   VERSION takes overwritten values from that version
     %reitos checkout VERSION       restore a version into this kernel
     %reitos undo [--last-change]   return the variables to before the last cell; --last-change
                                    goes back to before the last cell that changed a variable
@@ -16,7 +17,8 @@
                                    accepts objects that are not restored exactly; --dry-run
                                    [--json] shows what has changed since, --apply accepts that,
                                    and --as-saved leaves it out; --rerun N first runs the later
-                                   cell [N] on the savepoint
+                                   cell [N] on the savepoint; --kept keeps a `!python` program
+                                   from starting over
     %reitos drill [--json]         above a cell's code: kill the kernel early in its loop,
                                    continue, compare the repeated steps and pause; alone in a
                                    cell, do so with the unfinished cell
@@ -210,8 +212,6 @@ class Commands:
         if restored is not None:
             for said in restored.later(k.shell.user_ns) if restored.past else [restored.text()]:
                 print(said)
-            if restored.mapped:
-                print("  " + message("status-verifying"))
 
     def print_mirror(self):
         try:
@@ -314,9 +314,14 @@ class Commands:
         v = self.ask("why", name=name)
         print(v["said"] + (f":\n\n{v['cell']['source']}" if "cell" in v else ""))
 
-    def do_stale(self, notebook=None):
+    def do_stale(self, notebook=None, version=None):
         from reitos.stale.service import for_kernel
-        for_kernel(self.keeper).print_report(notebook)
+        if version is None:
+            for_kernel(self.keeper).print_report(notebook)
+        elif notebook == "--rewind" and version.isdecimal():
+            for_kernel(self.keeper).rewind(int(version))
+        else:
+            raise UsageError("%reitos stale [NOTEBOOK], or %reitos stale --rewind VERSION")
 
     def do_trace(self, *words):
         from reitos.trace.magic import run_trace_magic
@@ -544,6 +549,7 @@ class Commands:
         self.tell_rest(a)
 
     def tell_rest(self, a):
+        print(message("forget-leaves-copies"))
         if a["remains"]:
             print(f"  ITS BYTES MAY STILL BE ON THE DISK: {a['remains']}.\n"
                   "  Once that is resolved, run `reitos store gc --exact` to erase them.")

@@ -9,7 +9,6 @@ package_files = files(
   'adapters.py',
   'daemon_client.py',
   'distributions.py',
-  'exporting.py',
   'extension.py',
   'ipython_api.py',
   'jupyter_server.py',
@@ -88,6 +87,7 @@ subdir('autosave')
 subdir('carry')
 subdir('demand')
 subdir('drill')
+subdir('exporting')
 subdir('guest')
 subdir('kernel')
 subdir('launch')

@@ -247,12 +247,12 @@ static PyMemberDef entry_members[] = {
     {"items", T_LONGLONG, offsetof(struct call_entry, items), READONLY, NULL},
     {"seconds", T_DOUBLE, offsetof(struct call_entry, seconds), READONLY, NULL},
     {"has_ended", T_BOOL, offsetof(struct call_entry, has_ended), 0, NULL},
-    {NULL, 0, 0, 0, NULL},
+    {0},
 };
 
 static PyGetSetDef entry_properties[] = {
     {"target", entry_target, NULL, "The object, or None if it is gone.", NULL},
-    {NULL, NULL, NULL, NULL, NULL},
+    {0},
 };
 
 static PyTypeObject entry_class = {
@@ -272,7 +272,7 @@ int call_entries_register(PyObject *module)
         {"find_call_entry", find_entry, METH_O, "find_call_entry(v): its entry, or None"},
         {"count_items", count_items, METH_VARARGS,
          "count_items(cls): the entries of this native iterator count their items from now on."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     PyObject *probe = PyObject_CallFunction((PyObject *)&PyType_Type, "s(){}", "probe");
     if (!probe)

@@ -177,7 +177,7 @@ static void recorder_dealloc(PyObject *self)
 static PyMethodDef recorder_methods[] = {
     {"__reduce__", recorder_reduce, METH_NOARGS, NULL},
     {"__reduce_ex__", recorder_reduce, METH_O, NULL},
-    {NULL, NULL, 0, NULL},
+    {0},
 };
 
 #define RECORDER_SLOTS                                                                          \
@@ -251,7 +251,7 @@ int call_recorder_register(PyObject *module)
          "recorder(original, mode, hook, name, reduced): see call_recorder.h"},
         {"set_immutable", set_immutable, METH_VARARGS,
          "set_immutable(cls, flag): whether it refuses new attributes. Returns the old flag."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     if (PyModule_AddType(module, &function_class) < 0 ||
         PyModule_AddType(module, &method_class) < 0)

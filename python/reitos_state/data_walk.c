@@ -107,7 +107,7 @@ int data_walk_register(PyObject *module)
         {"walk_data", walk_data, METH_VARARGS,
          "walk_data(queue, position, labels, referrers, data_types, labels_max) -> position\n\n"
          "Adds what the objects from that position on refer to, up to the first that is no data."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

@@ -165,7 +165,7 @@ int deferred_reads_register(PyObject *module)
     static PyMethodDef functions[] = {
         {"stack_key", stack_key, METH_O, "See deferred_reads.h."},
         {"defer_reads", defer_reads, METH_VARARGS, "See deferred_reads.h."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     has_repeated = PyUnicode_InternFromString("has_repeated");
     if (!has_repeated)

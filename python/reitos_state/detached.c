@@ -11,7 +11,6 @@
 #include <sched.h>
 #include <signal.h>
 #include <sys/syscall.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #define STACK_BYTES ((size_t)256 << 10)
@@ -123,7 +122,7 @@ int detached_register(PyObject *module)
          "spawn_detached(arguments, environment, descriptors) -> process ID\n\n"
          "All are tuples, the first two of bytes. The program starts in a new session, with all "
          "signals blocked and /dev/null as its standard streams."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

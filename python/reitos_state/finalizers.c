@@ -19,7 +19,7 @@ int finalizers_register(PyObject *module)
     static PyMethodDef methods[] = {
         {"has_finalizer", has_finalizer, METH_O, "has_finalizer(object): whether it has __del__."},
         {"call_finalizer", call_finalizer, METH_O, "call_finalizer(object): see finalizers.h"},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

@@ -247,7 +247,7 @@ int frames_register(PyObject *module)
         {"trace_frames", trace_frames, METH_VARARGS, "See frames.h."},
         {"count_traced_events", count_traced_events, METH_NOARGS, "See frames.h."},
         {"call_in_main_thread", call_in_main_thread, METH_O, "See frames.h."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, functions);
 }

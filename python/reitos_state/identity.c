@@ -219,7 +219,7 @@ static PyObject *matches(PyObject *self, PyObject *object)
 
 static PyMethodDef methods[] = {
     {"matches", matches, METH_O, "matches(object): whether it is certainly the same object."},
-    {NULL, NULL, 0, NULL},
+    {0},
 };
 
 static PyTypeObject identity_type = {

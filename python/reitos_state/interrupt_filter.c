@@ -90,7 +90,7 @@ int interrupt_filter_register(PyObject *module)
     static PyMethodDef functions[] = {
         {"filter_interrupts", filter_interrupts, METH_O, "See interrupt_filter.h."},
         {"interrupt_after", interrupt_after, METH_VARARGS, "See interrupt_filter.h."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, functions);
 }

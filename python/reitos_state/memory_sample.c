@@ -92,7 +92,7 @@ int memory_sample_register(PyObject *module)
         {"sample_memory", sample_memory, METH_VARARGS,
          "sample_memory(bounds): the address and digest of each resident sample in the ranges. "
          "Both are pairs of unsigned 64-bit numbers."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     if (PyModule_AddIntConstant(module, "SAMPLE_STRIDE", STRIDE) < 0)
         return -1;

@@ -1,7 +1,6 @@
 /* reitos._state: encode() and decode(). */
 #include "enc.h" /* Python.h must precede the system's headers */
 
-#include <errno.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 
@@ -748,7 +747,7 @@ static PyMethodDef methods[] = {
      "count_crash(fruitless, worked, lost, retries) -> (fruitless, may retry): see retry_policy.h"},
     {"gate", state_gate, METH_O,
      "gate(function or None): is called before code objects run (effects.h)."},
-    {NULL, NULL, 0, NULL},
+    {0},
 };
 
 static struct PyModuleDef definition = {

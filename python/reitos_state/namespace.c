@@ -240,7 +240,7 @@ static PyMethodDef methods[] = {
     {"names_bound_to", names_bound_to, METH_VARARGS, "See namespace.h."},
     {"absent_from", absent_from, METH_VARARGS, "See namespace.h."},
     {"rebound", rebound, METH_VARARGS, "See namespace.h."},
-    {NULL, NULL, 0, NULL},
+    {0},
 };
 
 int namespace_register(PyObject *module)

@@ -62,7 +62,7 @@ int open_files_register(PyObject *module)
     static PyMethodDef methods[] = {
         {"regular_descriptors", regular_descriptors, METH_NOARGS,
          "regular_descriptors(): the numbers of the open descriptors of regular files."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

@@ -111,6 +111,8 @@ static uintptr_t find_hook(const char *name)
         {{"fopen", "fopen64"}, (uintptr_t)hook_fopen},
         {{"opendir"}, (uintptr_t)hook_opendir},
         {{"rename"}, (uintptr_t)hook_rename},
+        /* The CUDA gate replaces this one, which a library with RTLD_DEEPBIND would miss. */
+        {{"dlsym"}, (uintptr_t)dlsym},
     };
     for (size_t i = 0; i < sizeof hooks / sizeof *hooks; i++)
         for (const char *const *each = hooks[i].names; *each; each++)

@@ -61,7 +61,7 @@ int output_tail_register(PyObject *module)
     static PyMethodDef functions[] = {
         {"recording_write", recording_write, METH_O, "See output_tail.h."},
         {"output_tail", output_tail, METH_NOARGS, "See output_tail.h."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, functions);
 }

@@ -60,7 +60,7 @@ int references_register(PyObject *module)
          "The view is valid only while the mapping lives."},
         {"reference_digests", reference_digests, METH_O,
          "reference_digests(data): the digests of its pieces, concatenated."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

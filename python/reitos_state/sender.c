@@ -503,7 +503,7 @@ int sender_register(PyObject *module)
          "staging_area(): the fields of sender.StagingArea, or None if it is in use."},
         {"release_staging", release_staging, METH_NOARGS,
          "release_staging(): frees the staging area. False if it is in use."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     if (pthread_atfork(NULL, NULL, close_in_child) != 0) {
         PyErr_NoMemory();

@@ -18,7 +18,7 @@ int thread_frames_register(PyObject *module)
     static PyMethodDef methods[] = {
         {"current_frames", current_frames, METH_NOARGS,
          "current_frames(): the innermost frame of each thread, by its identifier."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

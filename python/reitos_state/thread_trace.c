@@ -92,7 +92,7 @@ int thread_trace_register(PyObject *module)
          "Makes a thread call callback() before each line; None ends that. Returns False if the "
          "thread has ended or has another trace function."},
 #endif
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     return PyModule_AddFunctions(module, methods);
 }

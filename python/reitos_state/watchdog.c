@@ -173,7 +173,7 @@ int watchdog_register(PyObject *module)
         {"end_watchdog", end_watchdog, METH_NOARGS, "See watchdog.h."},
         {"interrupt_watchdog", interrupt_watchdog, METH_NOARGS, "See watchdog.h."},
         {"poll_watchdog", poll_watchdog, METH_NOARGS, "See watchdog.h."},
-        {NULL, NULL, 0, NULL},
+        {0},
     };
     if (PyModule_AddIntConstant(module, "WATCHDOG_SIGNAL", TICK) < 0)
         return -1;

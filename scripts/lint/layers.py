@@ -86,7 +86,7 @@ LAYERS = {
     },
     "src/cli": {
         "cli/core": "base wire device journal proc shimc",
-        "cli/runner": "gate base mirror wire footprint sched history shimc cli/core",
+        "cli/runner": "gate base store mirror wire footprint sched history shimc cli/core",
         "cli/proxy": "base wire cli/core",
         "cli/provision": "base wire meta cli/core",
         "cli/commands": "gate base store wire meta device sched journal history shimc mirror state lease "
@@ -139,7 +139,8 @@ AUTOSAVE_PARTS = """
     files/views files/imports frames records walk sandbox checking/reach checking/rehearsal checking/witness
     checking saving/timeline saving/timing saving/stopping saving/workers saving/gaps saving saving/status
     continuing/comparing continuing/corrections continuing/merge continuing/settings continuing/first_start
-    continuing/following continuing/setup continuing/forking continuing/legacy continuing continuing/rebuild .
+    continuing/following continuing/setup continuing/forking continuing/legacy continuing continuing/rebuild
+    continuing/resizing .
 """
 SCRIPT_PARTS = """
     common exchange back recovery ranks steps results running stepping supervision drill children front_ends .
@@ -198,11 +199,12 @@ PYTHON_ALLOWED = {
     "script/hook": "modules script",
     "guest": "modules launch state autosave kernel script",
     "stale": "modules analysis state autosave",
+    "exporting": "modules state",
     "tasks": "modules analysis audit",
     "repro": "modules audit",
     "repeat": "modules analysis audit launch state autosave/files kernel tasks repro",
     "package": "modules audit tasks repeat",
-    "contexts": "modules state tasks",
+    "contexts": "modules analysis state tasks",
     "tuning": "modules state autosave kernel contexts",
     "trace": "modules",
     "trace/startup": "modules trace",

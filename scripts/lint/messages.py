@@ -27,18 +27,14 @@ NEED_CODES = "NotResumable", "Unprotected", "Unsaveable", "ReadFailed", "Refused
 FORK_SERVER = "python/reitos/launch/fork_server.py"  # its own Refused answers the shim, not a user
 JARGON = re.compile(r"\b(daemon|durable|unverified|shim|zygote|spare|journal|lineage|chunk)s?\b", re.I)
 HOSTS = "cell", "batch", "script", "cell_command"
-IN_CELL, IN_SHELL = r"first run `%env REITOS_CONTINUE=\1`", r"set REITOS_CONTINUE=\1"
 APPLY_IN_CELL, APPLY_IN_SHELL = "run `%reitos continue --apply`", "add --apply to `reitos run`"
 TERMS = {  # what each of HOSTS calls it
     r"\$cell\b": ("cell", "cell", "script", "script"),
     r"\$notebook\b": ("notebook", "notebook", "script", "script"),
-    r"\$choose\(([\w-]+)\)": (IN_CELL, IN_SHELL, IN_SHELL, IN_CELL),
     r"\$apply\b": (APPLY_IN_CELL, APPLY_IN_SHELL, APPLY_IN_SHELL, APPLY_IN_CELL),
 }
-# A text offers --apply, --as-saved or a command. The first three quote the user's own setting. The others name
-# the only way back to a savepoint: --from serves neither a cell nor ranks that a program starts.
-MAY_NAME_WORDS = {"rebuilding-chosen", "reserve-without-log", "unknown-continue-option",
-                  "already-went-back", "cell-starts-without-savepoint", "savepoint-kept", "savepoint-outlived"}
+# A text offers --apply, --as-saved or a command. These only quote what the user has set.
+MAY_NAME_WORDS = {"rebuilding-chosen", "reserve-without-log", "unknown-continue-option"}
 INTRODUCTION = """# Messages
 
 Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code.
@@ -146,12 +142,14 @@ def generate_python(entries: list[Entry]) -> Iterator[str]:
 
 
 def generate_c(entries: list[Entry]) -> Iterator[str]:
-    yield f"/* {BANNER}\n * MSG_X is a code, and MSG_X_TEXT its text as a format for printf(). */"
+    yield f"/* {BANNER}\n * MSG_X is a code that C uses, and MSG_X_TEXT a text as a format for printf(). */"
     yield "#ifndef REITOS_BASE_MESSAGES_H\n#define REITOS_BASE_MESSAGES_H\n\n/* clang-format off */"
     yield f"#define KEY_FORMATS {json.dumps('|'.join(pattern for _, pattern in key_formats()))}"
     yield f"#define INTERNAL_VARIABLES {internal_variables()}\n"
+    used = set(re.findall(r"MSG_\w+", "".join(read_sources("*.[ch]").values())))
     for entry in select(entries, "shim"):
-        yield f'#define {entry.macro} "{entry.code}"'
+        if entry.macro in used:
+            yield f'#define {entry.macro} "{entry.code}"'
         if entry.text:
             text = entry.text_for("cell").replace("%", "%%")
             text = re.sub(r"\{\w+:?([^}]*)\}", lambda m: "%" + (m[1] or "s"), text)
@@ -214,7 +212,8 @@ def check_wordings(entry: Entry) -> Iterator[str]:
             yield f"{entry.code}: only the text for {host} has the field {min(unknown)}"
         if term := re.search(r"\$[a-z]+", text):
             yield f"{entry.code}: there is no term {term[0]}"
-        if "REITOS_CONTINUE" in text and entry.code not in MAY_NAME_WORDS and entry.shown_by != ["retired"]:
+        names_word = "REITOS_CONTINUE" in text + entry.example
+        if names_word and entry.code not in MAY_NAME_WORDS and entry.shown_by != ["retired"]:
             yield f"{entry.code}: offer --apply, --as-saved or a command instead of REITOS_CONTINUE"
 
 

@@ -7,7 +7,8 @@ forced = {}  # the variables that Cli and LongCellNotebook give to the programs 
 # By file: the beginnings of the names of those tests that are about restoring itself.
 FILES = {
     "tests/saving/autosave/test_autosave.py": ("continued_cell_is_not_stale",),
-    "tests/saving/autosave/test_autosave_training.py": (),
+    # A notebook's rebuild refuses the changes of later cells, which these two apply.
+    "tests/saving/autosave/test_autosave_training.py": ("a_function_sets_a_rate", "a_halved_batch_reaches"),
     "tests/saving/autosave/test_clocks.py": ("time_that_a_later_cell_has_set",),
     "tests/saving/autosave/test_file_guard.py": ("rerun_of_the_cell",),
     "tests/saving/autosave/test_file_undo.py": (),

@@ -21,7 +21,7 @@ FAULTS = {None: 0, "refuse": 801, "hang": -1, "fail": -2, "crash": -3}
 STATES = ("running", "locked", "checkpointed", "failed")
 SWITCHES = ("link_ms_per_gib", "checkpoint_api", "queries_block", "launch_ms", "corrupt_restore",
             "cuda_version", "handover_ms_per_gib", "time_slicing", "moves", "stale_bus_id", "clean_failures",
-            "private_calls_block", "copy_ms_per_gib", "copy_error", "copies_before_error")
+            "private_calls_block", "copy_ms_per_gib", "copy_error", "copies_before_error", "copy_fails_once")
 MOVES = ("work", "ignored", "refused")
 FUTEX_TID_MASK = 0x3FFFFFFF
 
@@ -115,6 +115,7 @@ class CudaDouble:
         copy_ms_per_gib=N     a synchronous copy, as for offloading, takes this much longer
         copy_error=N          such a copy fails with this CUresult
         copies_before_error=N so many such copies still succeed first
+        copy_fails_once=True  the failure clears copy_error
         time_slicing=True     the launches of all processes on a GPU run one after another
         cuda_version=N        below 13010 (driver 590), a killed caller makes all replies late;
                               below 13000 (driver 580), processes cannot move

@@ -164,6 +164,20 @@ def lack_memory_for_two():
     snapshot_plan.Process.fits_two_areas = lambda self, size: False
 
 
+def has_usual_interval():
+    service._active.durability.poll()
+    assert service._active.schedule.seconds_until_due() <= 600
+
+
+def has_long_interval():
+    service._active.durability.poll()
+    assert service._active.schedule.seconds_until_due() > 600
+
+
+def note_failed_write():
+    current.keeper.queue.unread_failure = "cue"
+
+
 def share_oom_group():
     """Reads a mock of /proc and /sys, in which all processes are killed together."""
     includes = group_kill.includes

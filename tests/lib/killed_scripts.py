@@ -2,7 +2,9 @@
 
 import signal
 import subprocess
+import tempfile
 import textwrap
+from pathlib import Path
 
 import pytest
 from cli import PYTHON, Cli
@@ -61,9 +63,10 @@ def run_plainly(cli):
 def kill(cli, source, head=HEAD):
     """Returns the first attempt. Its output goes to files, since its workers would keep a pipe open."""
     (cli.work / "train.py").write_text(head + textwrap.dedent(source))
-    with open(cli.home / "out", "w") as out, open(cli.home / "err", "w") as err:
+    logs = Path(tempfile.mkdtemp(dir=cli.home))  # a log that is used again would get its earlier output back
+    with open(logs / "out", "w") as out, open(logs / "err", "w") as err:
         first = cli(*RUN, rc=-signal.SIGKILL, stdout=out, stderr=err)
-    first.out, first.err = (cli.home / "out").read_text(), (cli.home / "err").read_text()
+    first.out, first.err = (logs / "out").read_text(), (logs / "err").read_text()
     return first
 
 

@@ -45,14 +45,17 @@ def report(name="step"):
 
 
 class OffloadLab:
-    def __init__(self, gpu_lab, folder, knobs=NO_CHECKPOINTS, env=None, **options):
+    """Unless `is_eager` is false, a training gives way after a second, whatever that costs it."""
+
+    def __init__(self, gpu_lab, folder, knobs=NO_CHECKPOINTS, env=None, is_eager=True, **options):
         self.cues = folder / "cues"
         self.cues.mkdir()
         (folder / "training.py").write_text(MODEL)
         env = {"REITOS_TEST_CUES": str(self.cues), "OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "lo",
                **(env or {})}
-        self.lab = gpu_lab(shared=True, torch=True, knobs={"memory_mib": GPU_MIB, **knobs}, env=env,
-                           **{"lend_preempt": 1, "lend_max_loss": 100, **options})
+        if is_eager:
+            options = {"lend_preempt": 1, "lend_max_loss": 100, **options}
+        self.lab = gpu_lab(shared=True, torch=True, knobs={"memory_mib": GPU_MIB, **knobs}, env=env, **options)
         self.cuda = self.lab.cuda
         self.student = self.lab.notebook()
 

@@ -34,8 +34,8 @@ int main(int argc, char **argv)
         state_image_open(p, (size_t)st.st_size, &img, &e) < 0)
         return fail(&e);
     struct store_batch *b = store_begin(s);
-    if (state_tree_put(b, img, argc > 4 ? &base : NULL, &id, &e) < 0 || store_sync(b, &e) < 0 ||
-        state_tree_write(s, &id, out, &e) < 0)
+    if (state_tree_put_streamed(b, img, argc > 4 ? &base : NULL, NULL, NULL, NULL, &id, &e) < 0 ||
+        store_sync(b, &e) < 0 || state_tree_map(s, &id, NULL, out, NULL, &e) < 0)
         return fail(&e);
     puts(chunk_id_text(&id, text));
     store_end(b);

@@ -68,8 +68,6 @@ class Peer:
             if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):
                 fds.frombytes(part[:len(part) - len(part) % 4])
         message = json.loads(data) if data else None
-        if message and message["op"] == "checked":  # comes after a restore, at any time
-            return self.recv()
         return message, list(fds)
 
     def hello(self, kernel, process=None, restore=False, head=0):

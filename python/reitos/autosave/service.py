@@ -38,6 +38,7 @@ from reitos.autosave.saving.timeline.execution import AutosaveRecord
 from reitos.autosave.saving.timeline.savepoints import Autosave, Savepoints, describe_failure
 from reitos.autosave.saving.timing.durability import WriteTerms
 from reitos.ipython_api import UsageError
+from reitos.patches import import_hooks
 from reitos.resources import ranks, resource_requests
 from reitos.resources import known_keys
 from reitos.state.common import continue_options, resumable_calls
@@ -50,6 +51,7 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.pytorch import loader_steps
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.notebook_cells import NotebookCells
 from reitos.state.restoring.recovery import Recovery
@@ -98,6 +100,7 @@ def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
     if getattr(compiler, "is_compiling", bool)():
         return
     if _active is not None:
+        loader_steps.note_step()
         _active.witness.training.note_optimizer_step()
         if _active.witness.is_repeating:
             _active.execution.optimizer_steps[id(optimizer)] += 1
@@ -392,7 +395,9 @@ class Autosaver:
         self._timer_is_set = True
         self._set_timer()
         self._saver.health.poll()
-        if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
+        # Another number of ranks must know which of a script's batches have reached a step.
+        is_needed = cell.poll() or (self._host.is_script and loader_steps.has_pass())
+        if is_needed and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
         file_guard.poll_unsaved_time(cell)
         cell.durability.poll()
@@ -617,6 +622,8 @@ class Autosaver:
         metadata = self._request_part("metadata")
         if BATCH in metadata and not read_preemption_ticket(metadata):  # `reitos run` has done so
             return
+        if self._command.kept:
+            self._answer.enter_context(continue_options.answering(continue_options.KEPT, ""))
         if self._command.was_accepted:
             self._answer.enter_context(continue_options.answering(continue_options.APPLY,
                                                                   continue_options.EARLIER_PLAN))
@@ -653,8 +660,13 @@ class Autosaver:
             known_keys.require(autosave.source, NotResumable)
             if why := self._command.rebuilds_because:
                 from reitos.autosave.continuing.rebuild.attempt import Attempt
-                Attempt(self._checkout, self._output, self._constants, autosave, cell, self._command,
-                        corrections).begin(why)
+                kind = Attempt
+                if autosave.resize:
+                    from reitos.autosave.continuing.resizing.attempt import ResizeAttempt
+                    kind = ResizeAttempt  # it ends a pass of its set-up at the first step
+                    import_hooks.when_imported("torch.optim.optimizer", lambda _: observe_optimizer_steps())
+                kind(self._checkout, self._output, self._constants, autosave, cell, self._command,
+                     corrections).begin(why)
                 self.failure = None
                 return
             if self._rebuild_first(autosave, cell):

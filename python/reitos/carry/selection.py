@@ -32,6 +32,8 @@ NOT_OBSERVED = "what an unobserved program may have written"
 FOLDER_MARKS = *OUR_FOLDER_MARKS, "conda-meta"
 SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s [^/\n]*(/.*)", re.MULTILINE)
 MS_SYNC = 4
+OFFLINE_RUN = re.compile(r"/wandb/offline-run-[^/]+$")  # a static Go program writes there, and is not observed
+LOG_FOLDER = re.compile(r".*/(catboost_info|wandb/run-[^/]+)(?=/|$)")  # the second is an online run's
 
 
 def _mapped_data() -> set[str]:
@@ -66,6 +68,7 @@ class RunFiles:
         self._rules = rules
         self._news = news
         self.known: set[str] = set()
+        self.hidden: set[str] = set()  # see PathRules.is_hidden_data() and LOG_FOLDER
 
     @property
     def is_complete(self) -> bool:
@@ -89,6 +92,10 @@ class RunFiles:
             upwards = itertools.takewhile(lambda each: each not in folders, [path, *file_search.parents(path)])
             if not any(map(is_marked, upwards)):
                 self.known.add(path)
+        self.hidden.update(filter(self._rules.is_hidden_data, written))
+        self.hidden.update(match[0] for match in map(LOG_FOLDER.match, written) if match)
+        for folder in list(filter(OFFLINE_RUN.search, self.known)):
+            self.known.update(file_search.walk(folder, self._rules.may_travel, FILES_MAX))
         self.known.update(path for path in _mapped_data() | writing if self._rules.is_carried(path))
 
     def survey(self) -> Files:

@@ -7,19 +7,21 @@ run continues elsewhere. A version that was saved on these disks changes no file
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from reitos.autosave.files import events
 from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.files.written_files import WrittenFiles
-from reitos.carry import requirements
+from reitos.carry import contents, requirements
 from reitos.carry.inventory import Inventory, Reasons, describe
 from reitos.carry.manifest import Manifest
 from reitos.carry.origin import Marks, Origin
 from reitos.carry.path_rules import PathRules
 from reitos.carry.receiver import Receiver
 from reitos.carry.repeats import Repeats
+from reitos.carry.selection import NOT_OBSERVED
+from reitos.carry.selection import LOG_FOLDER
 from reitos.carry.sender import TURNED_OFF, Sender
 from reitos.carry.variables import read_manifest
 from reitos.state.common import mark
@@ -53,6 +55,7 @@ class Carrier:
         assert cells.watch.files is not None
         activity: FileActivity = cells.watch.files.activity
         self._own_files = events.open_for_writing()
+        self._final_paths: set[str] = set()  # see finish()
 
         start = os.path.realpath(moved_folder.start_folder() or mark.script_folder or os.curdir)
         self._inventory = Inventory(start, files)
@@ -114,7 +117,7 @@ class Carrier:
         folders = {self.origin.folder, os.getcwd()}
         descriptors = dict(events.writable_descriptors())
         self._inventory.written.update(folders, writing=set(descriptors.values()))
-        self._inventory.written.known -= {*self._own_files, *self._files.ignored}
+        self._inventory.written.known -= {*self._own_files, *self._files.ignored} - self._final_paths
         sender.update(folders, descriptors, packages)
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
@@ -152,23 +155,40 @@ class Carrier:
 
     # ---- the result of a finished run (reitos.script.results) ----
 
-    def finish(self, paths: Iterable[str] = (), withheld: Reasons | None = None) -> None:
-        """Captures the run's files and `paths`. `withheld` maps those that must stay behind to the reason."""
-        self._inventory.written.known.update(paths)
-        self._sender.withheld = withheld or {}
+    def finish(self, paths: set[str], withheld: Reasons) -> None:
+        """Captures the run's files and `paths`, which may be ignored otherwise, as its console log is.
+
+        `withheld` maps those that must stay behind to the reason.
+        """
+        self._final_paths = paths
+        self._inventory.written.known |= paths
+        self._sender.withheld = withheld
         self._sender.forget_choice()
         self.capture()
+
+    def describe_hidden(self, logs: set[str]) -> str:
+        """Names those of `logs`, and of the run's caches and hidden files, that stay behind, or returns ""."""
+        written = self._inventory.written
+        paths = [path for path in (written.hidden | logs) - written.known if not self.rules.is_shared(path)
+                 and (LOG_FOLDER.fullmatch(path) or (os.path.isfile(path) and os.path.getsize(path)))]
+        return describe(dict.fromkeys(paths, message("file-in-cache")))
 
     def find_secrets(self) -> Reasons:
         """Returns the captured files that hold a secret, for a process that does not know our secrets."""
         return self._sender.find_secrets()
 
-    def describe_absent(self) -> str:
-        """Names this machine's files that the version which was just saved lacks. Returns "" if it has all."""
+    def describe_absent(self) -> tuple[str, bool]:
+        """Names this machine's files that the version which was just saved lacks, or returns "" if it has all.
+
+        The flag is whether a result is known to be among them. A credential is meant to stay behind, and
+        so is a data set that the run has unpacked into a temporary folder.
+        """
         absent = self._sender.find_absent()
         if not absent:
-            return ""
-        return describe(absent)
+            return "", False
+        excuses = contents.PROBLEMS[contents.SECRET], NOT_OBSERVED
+        failures = [path for path, why in absent.items() if why not in excuses]
+        return describe(absent), not all(map(self.rules.is_temporary, failures))
 
     def compare_with_disk(self, manifest: Manifest) -> tuple[list[str], list[str]]:
         """Returns the files of another machine that this one lacks, and those of which it has its own."""

@@ -17,6 +17,9 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import sys
+import threading
+import traceback
 from pathlib import Path
 from typing import Any
 
@@ -25,10 +28,12 @@ from reitos.autosave.files.activity import Files
 from reitos.autosave.files.written_paths import PathReader
 from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
-from reitos.demand.file_transfer import FileTransfer
+from reitos.demand.file_transfer import FileTransfer, has_same_contents
 from reitos.demand.mounts import Mounts, is_below
+from reitos.patches.patching import Patch
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import abridged
+from reitos.state.common.user_code import Owner, owner_of_file
 from reitos.state.saving.effects import Watch
 from reitos.wording import messages
 from reitos.wording.messages import message
@@ -38,6 +43,15 @@ FILES_MAX = 10_000
 TOO_LARGE = "over the limit of 1 GiB in 10,000 files"
 SERVER = "server"  # its node's name
 SCANNED_MAX = 50_000  # of one folder
+
+CONFLICTS = Patch("An audit hook for open", "With GPU jobs on demand, stops a cell at a file that another "
+                  "job has put in the place of the notebook's.")
+
+
+def _is_called_by_user() -> bool:
+    """In an audit hook. Returns whether the event comes from the user's code, perhaps through libraries."""
+    owners = (owner_of_file(frame.f_code.co_filename) for frame, _ in traceback.walk_stack(sys._getframe(2)))
+    return next((owner for owner in owners if owner in (Owner.USER, Owner.REITOS)), None) is Owner.USER
 
 
 def _describe(problems: dict[str, str]) -> str:
@@ -79,6 +93,8 @@ class LocalFiles:
         self._since_ns = file_clock.now()
         self._written: set[str] = set()  # by this kernel, on this host's disk
         self._brought: set[str] = set()
+        self._conflicts: set[str] = set()  # where this host has another file, and no cell has been stopped yet
+        self._pid = os.getpid()
         self._patterns: dict[str, list[str]] = {}  # by the source of a cell
         self._reported = ""
         self._has_named_unobserved = False
@@ -103,10 +119,33 @@ class LocalFiles:
         if conflicts:
             text = message("job-files-conflict", files=abridged(conflicts), folder=transfer.copies)
             self._notices.tell(text, True)
+            if transfer is self._transfer:
+                self._conflicts = set(conflicts)
+                CONFLICTS.install(sys.addaudithook, self._stop_at_conflict)
         if failures:
             text = message("job-files-not-placed", files=_describe(failures), folder=transfer.copies)
             self._notices.tell(text, True)
         return not failures
+
+    def _stop_at_conflict(self, event: str, args: tuple[Any, ...]) -> None:
+        """Raises once for each path at which the main thread would use another job's file for the kernel's.
+
+        The error is no OSError, because code often takes that for a missing file and goes on.
+        """
+        if event != "open" or not self._conflicts or threading.get_native_id() != self._pid:
+            return
+        if isinstance(args[0], int) or args[2] & os.O_TRUNC or not _is_called_by_user():
+            return
+        path = os.path.realpath(os.fsdecode(args[0]))
+        if path not in self._conflicts:
+            return
+        self._conflicts.remove(path)
+        self._written |= file_search.outputs(self._news.take(), self._is_wanted)
+        copy = self._transfer.copies + path
+        if path in self._written or not os.path.isfile(path) or not os.path.isfile(copy):
+            return
+        if not has_same_contents(copy, path):
+            raise RuntimeError(message("job-file-of-another", path=path, copy=copy))
 
     def _unpack_for_stopped_kernels(self) -> None:
         """Unpacks the files of kernels that were stopped in a job, and so have no next process."""

@@ -32,7 +32,7 @@ def _list_consequences(enforced: Enforced) -> list[str]:
     if not enforced.protects_files:
         found += ('savepoints get no trial, so runs stay "not checked" and never step aside',
                   "a plan cannot list new settings before you accept it",
-                  "native code can change your files in the trial restore before sleep")
+                  "direct system calls of native code can change your files in the trial restore before sleep")
     if not enforced.blocks_connections:
         found.append("native code in a plan or a trial can reach servers")
     if not enforced.blocks_signals:

@@ -9,7 +9,6 @@ the user resumes, continues or starts fresh. If they cannot be written, saving i
 from __future__ import annotations
 
 import contextlib
-import datetime
 import os
 import re
 import time
@@ -17,7 +16,7 @@ import types
 from typing import Any, NamedTuple
 
 from reitos.autosave.records import command
-from reitos.autosave.records.history import sources_up_to
+from reitos.autosave.records.history import sources_up_to, started_at
 from reitos.autosave.saving.timeline.savepoints import Autosave, find_all
 from reitos.ipython_api import UsageError
 from reitos.kernel.first_request import ACTS_ON_STATE, FirstRequest
@@ -148,9 +147,8 @@ class Offer(FirstRequest):
                 return Saved(version, text, found, is_latest)
         except Refusal as error:  # resuming falls back to an earlier version
             return Saved(version, message("guest-offer-unreadable", error=error), None, is_latest)
-        started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00")).timestamp()
         count = sum(entry["kind"] == "name" and counted(entry["name"]) for entry in shown["names"])
-        when = describe_time(started + shown["seconds"])
+        when = describe_time(started_at(shown) + shown["seconds"])
         text = message("guest-offer-state", variables=plural(count, "variable"), when=when)
         return Saved(version, text, None, is_latest)
 

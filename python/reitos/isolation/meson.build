@@ -3,6 +3,7 @@ isolation_files = files(
   'call_filter.py',
   'confinement.py',
   'landlock.py',
+  'library_guard.py',
   'own_files.py',
   'own_processes.py',
   'read_only.py',

@@ -35,6 +35,7 @@ OLD_SHIM_MS = 5000  # what a shim allows that names no timeout
 ITERATION_S = 2.5  # at least, for a loop to reach a point from which it can continue
 EXIT_S = 5  # for threads and exit handlers, once all is saved
 NOTICE_S = 5  # for the shim of a GPU job to ask its cell to suspend
+AWAITED_CAUSES = "out-of-memory", "gpu-reclaimed"  # of stop_cause.h; others need what the process holds
 POLL_S = 0.01
 PROSPECT_POLL_S = 0.1  # each poll reads the script's stack
 
@@ -141,10 +142,10 @@ class FinalSave:
                               min(time.monotonic() + NOTICE_S, deadline))
             await _wait_until(lambda: not (cell.schedule.requested and cells.busy), deadline)
 
-    async def before_shutdown(self, timeout_ms: int | None) -> None:
+    async def before_shutdown(self, timeout_ms: int | None, cause: str | None) -> None:
         """A cell that cannot take a savepoint is interrupted, and saved as far as it got."""
         cells, deadline = self._cells, time.monotonic() + (timeout_ms or OLD_SHIM_MS) / 1000
-        await self._take_savepoint(deadline, lambda: os._exit(0))
+        await self._take_savepoint(deadline, lambda: os._exit(0), cause not in AWAITED_CAUSES)
         if cells.busy:
             self._autosave.savepoints.interrupted_by_stop = True
             os.killpg(0, signal.SIGINT)
@@ -181,7 +182,8 @@ class FinalSave:
             if now + ITERATION_S < started + patience or cell.is_in_loop():
                 until = now + ITERATION_S  # which also bridges the gap between two loops
 
-    async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None]) -> None:
+    async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None],
+                              may_step_on: bool = True) -> None:
         """Returns only if there is none. The process exits at the savepoint, or a few steps later, so that no
         `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
         def exit_when_sent() -> None:
@@ -191,7 +193,7 @@ class FinalSave:
 
         sender.write_deferred()  # the store's process may be killed before another savepoint is complete
         self._autosave.savepoints.files.stopping = self._saver.streaming.is_final = True
-        if running := self._autosave.running:
+        if may_step_on and (running := self._autosave.running):
             running.further_steps.allow(deadline)
         cell = self._autosave.request_final_save(exit_when_sent)
         if cell is not None and cell.is_in_loop():  # if it is paused, its neighbour may be stopping too

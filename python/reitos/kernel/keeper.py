@@ -42,6 +42,7 @@ from reitos.state.saving.background_check import BackgroundCheck
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.files.checks.evidence import Gather
@@ -249,6 +250,8 @@ class Keeper:
         self._note_cell_start(source)
         self.autosave.install()
         why = savepoint.gaps.why if savepoint.gaps else ""
+        if savepoint.resize:
+            why = message("ranks-differ")
         return self.autosave.make_preview(savepoint, Command(source=source, dry_run=True, rebuilds_because=why))
 
     def watch_script(self) -> None:
@@ -373,8 +376,6 @@ class Keeper:
             self.saver.oversized.on_notice(message["text"], message.get("code"))
         elif op == "mismatch":
             self.recovery.on_mismatch(message)
-        elif op == "checked":
-            self.recovery.on_checked(message)
         elif op == "rewritten":  # a name was erased from the versions
             self.changes.forget()
         close_all(files)

@@ -156,8 +156,9 @@ def flush_before_shutdown(kernel: Any, loop: asyncio.AbstractEventLoop, cells: C
         saver.model_files.flush()
 
     async def handle(handler: Handler, *args: Any) -> Any:
-        if (args[-1].get("content") or {}).get("reitos_save"):
-            await final_save.before_shutdown(args[-1]["content"].get("reitos_timeout_ms"))
+        content = args[-1].get("content") or {}
+        if content.get("reitos_save"):
+            await final_save.before_shutdown(content.get("reitos_timeout_ms"), content.get("reitos_cause"))
         saver.state.stop()
         may_need_flush = saver.coalescer.seq or saver.model_files.is_in_use()
         if saver.state.attempting or saver.deferred or may_need_flush and not cells.busy:

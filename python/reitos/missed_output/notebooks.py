@@ -83,9 +83,11 @@ class Notebooks:
             return None
         return written
 
-    async def write(self, path: str, executions: list[Model], shown: set[str]) -> None:
-        """`executions` are the daemon's; those of cells that the file lacks are dropped. A tab shows the
-        output of the cells in `shown` itself."""
+    async def write(self, path: str, executions: list[Model], shown: set[str]) -> Model:
+        """Writes the daemon's `executions`, and returns the file's cells by ID. Other output is dropped.
+
+        A tab shows the output of the cells in `shown` itself.
+        """
         async with self._lock(path):
             model = await self._read(path)
             written = self._find(path, model) or Written()
@@ -96,7 +98,7 @@ class Notebooks:
             cells = code_cells(model["content"], places)
             executions = [execution for execution in executions if execution["id"] in cells]
             if not executions:
-                return
+                return cells
             served = self._served.get(path, {})
             if served.get("last_modified") == model["last_modified"]:  # a kernel proxy's writes keep the time
                 written.visible = written.visible or served
@@ -113,6 +115,7 @@ class Notebooks:
                 written.cells[cell_id] = WrittenCell(execution["execution_count"], done, seen,
                                                      None if "id" in cells[cell_id] else places[cell_id])
             self._written[path] = written
+            return cells
 
     async def get(self, path: str, **options: Any) -> Model:
         """For a client."""

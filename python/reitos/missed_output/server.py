@@ -40,10 +40,10 @@ class MissedOutput(Configurable):
         self._tasks: set[asyncio.Task[None]] = set()
 
     def find_watcher(self, kernel: Any) -> Watcher | None:
-        """None for other kernels, and with real-time collaboration, where the server holds the document."""
+        """None for other kernels."""
         app = self.parent
         argv = getattr(kernel.kernel_spec, "argv", ())
-        if "kernel-proxy" not in argv or "jupyter_server_ydoc" in app.web_app.settings:
+        if "kernel-proxy" not in argv:
             return None
         if kernel.kernel_id not in self._watchers:
             self._watchers = {key: old for key, old in self._watchers.items() if key in app.kernel_manager}

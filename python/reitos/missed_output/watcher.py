@@ -7,6 +7,7 @@ import hashlib
 import json
 import time
 from collections.abc import Awaitable, Callable
+from functools import lru_cache
 from typing import Any
 from urllib.parse import urlencode
 
@@ -19,6 +20,10 @@ from reitos.missed_output.notebooks import Model, Notebooks
 PAUSE_MIN_S = 1
 PAUSE_MAX_S = 60
 PAUSE_FACTOR = 10  # at most a tenth of the time is spent writing
+TRUNCATED = {"output_type": "stream", "name": "stderr",
+             "text": "REITOS kept only the first 64 MiB of output.\n"}
+UNWRITTEN = ("REITOS: The output of cell [%s] was not written to %s after its tab closed. That needs a cell "
+             "that is saved in an .ipynb file, without real-time collaboration.")
 
 AskDaemon = Callable[[str, str, bytes | None], Awaitable[Response]]  # method, path, body
 
@@ -32,6 +37,7 @@ class Watcher:
         self._requesters: dict[str, str] = {}  # the session that last ran each cell
         self._orphans: set[str] = set()  # cells whose requester has been away since then
         self._digests: dict[str, bytes] = {}  # of what was last written for each cell
+        self._warn_once = lru_cache(app.log.warning)
         self._query: dict[str, int] = {}
         self._task: asyncio.Task[None] | None = None
         self._lock = asyncio.Lock()
@@ -43,12 +49,11 @@ class Watcher:
         return self._task is not None and not self._task.done()
 
     async def find_path(self) -> str | None:
-        """Text formats, which jupytext also opens as notebooks, hold no output."""
         try:
             session = await self._app.session_manager.get_session(kernel_id=self._kernel_id)
         except web.HTTPError:
             return None
-        return session["path"].strip("/") if session["path"].endswith(".ipynb") else None
+        return session["path"].strip("/")
 
     def has_left(self, session: str) -> bool:
         """Whether output of cells that it started is being collected."""
@@ -116,15 +121,21 @@ class Watcher:
         if response.status != 200:
             raise DaemonUnavailable(response.body.decode(errors="replace"))
         answer = json.loads(response.body)
+        if answer["truncated"] and answer["cells"]:
+            answer["cells"][-1]["outputs"].append(TRUNCATED)
         digests = {cell["id"]: digest_of(cell) for cell in answer["cells"]}
         for cell_id in digests.keys() - self._requesters.keys() if self._is_adopted else ():
             self._requesters[cell_id] = "an earlier server"
             self._orphans.add(cell_id)
         new = [cell for cell in answer["cells"]
                if cell["id"] in self._orphans and digests[cell["id"]] != self._digests.get(cell["id"])]
-        if new:
-            shown = {cell["id"] for cell in new if self._requesters[cell["id"]] in self.connected}
-            await self._notebooks.write(path, new, shown)
+        kept = {cell["id"] for cell in new if self._requesters[cell["id"]] in self.connected}  # a tab has these
+        # Jupytext's text formats hold no output. With real-time collaboration, the server holds the document.
+        if new and path.endswith(".ipynb") and "jupyter_server_ydoc" not in self._app.web_app.settings:
+            kept.update(await self._notebooks.write(path, new, kept))
+        for cell in new:
+            if cell["outputs"] and cell["id"] not in kept:
+                self._warn_once(UNWRITTEN, cell["execution_count"], path)
         if answer["truncated"]:
             self._app.log.warning("REITOS wrote only the first 64 MiB of a cell's output to %s", path)
         self._digests.update(digests)

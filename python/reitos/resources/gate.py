@@ -236,14 +236,14 @@ def without_queueing() -> Iterator[None]:
         set_no_queue(before)
 
 
-def begin_return() -> None:
-    """Makes waits silent, and lets SIGINT and SIGTERM end the process in them (gate/returning.h)."""
-    getattr(_library(), "reitos_gate_begin_return", int)()
+def set_returning(on: bool) -> None:
+    """While it is on, waits are silent, and SIGINT and SIGTERM end the process in them (gate/returning.h)."""
+    getattr(_library(), "reitos_gate_set_returning", int)(on)
 
 
-def end_return() -> float:
-    """Undoes begin_return(). Returns the seconds that the process has waited since."""
-    return int(getattr(_library(), "reitos_gate_end_return", int)()) / 1000
+def waited_seconds() -> float:
+    """Returns the sum of this process's finished waits for a GPU or for its memory."""
+    return int(getattr(_library(), "reitos_gate_waited_ms", int)()) / 1000
 
 
 def comparison_needs_lease() -> bool:

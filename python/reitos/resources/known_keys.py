@@ -27,6 +27,8 @@ CHECKSUM_ROUNDS = 20_000  # as in short_checksum_hex() in C
 FOLDER_VARIABLE = "REITOS_KEYS"  # tells a scratch process the folder
 # After a leading \b, Python would not search for the literal, but try the pattern at each character.
 PATTERNS = [re.sub(r"^\\b([\w-]+)", r"\1(?<!\\w\1)", pattern) for _, pattern in KEY_FORMATS]
+# The literal with which each starts. Compiling all patterns would delay every script by milliseconds.
+PREFIXES = {pattern: re.split(r".[?*{]|[^\w :/-]", pattern)[0] for pattern in PATTERNS}
 # Other names than those of job_values.SECRET_OPTION may be settings, so their values must also look like keys.
 # Words with separators do not, as in `--model_key facebook/opt-1.3b`. A false match would keep each checkpoint
 # that holds the arguments out of the mirror.
@@ -55,13 +57,14 @@ def learn(key: str) -> str:
 
 
 @functools.cache
-def _compile() -> list[re.Pattern[str]]:
-    return [re.compile(pattern, re.ASCII) for pattern in PATTERNS]
+def _compile(pattern: str) -> re.Pattern[str]:
+    return re.compile(pattern, re.ASCII)
 
 
 def find(text: str) -> list[str]:
     """Returns the keys of a known format in the text."""
-    return [match[0] for pattern in _compile() for match in pattern.finditer(text)]
+    possible = [pattern for pattern, prefix in PREFIXES.items() if prefix in text]
+    return [match[0] for pattern in possible for match in _compile(pattern).finditer(text)]
 
 
 def hide(text: str) -> str:

@@ -48,6 +48,8 @@ def _describe_lease(lease: dict[str, Any]) -> str:
         return f"waiting, position {lease['before'] + 1}"
     if lease.get("reason"):
         return f"idle, cannot release: {lease['reason']}"
+    if lease.get("offloaded"):
+        return "idle, offloaded"
     return str(LEASE_STATES.get(lease["state"], lease["state"]))
 
 

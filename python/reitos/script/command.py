@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from reitos.script.running.run import Run
 
 FROM_VARIABLE = "REITOS_FROM"  # set by run_script.c
+LOADING_VARIABLE = "REITOS_STORE_LOADING"  # likewise; a process that starts itself again does not have it
 
 
 def _provide_extension() -> None:
@@ -110,6 +111,7 @@ def _exit_unfinished(run: Run | None, status: int) -> NoReturn:
 def main() -> None:
     data, kernel, control, run_name, run_fd, interval, seeded, *rest = sys.argv[1:]
     notify_command, notify_after, mirror, name, *arguments = rest
+    is_store_loading = bool(os.environ.pop(LOADING_VARIABLE, ""))
     forked = fork_request.take(run_name, int(run_fd), bool(seeded), data, mirror)
     failures = fallback.take_failures()
     seat = seats.take()
@@ -134,8 +136,6 @@ def main() -> None:
             file.remove()
         if script.problem:
             _leave_to_python(script, bool(forked) or "fork" in file.record)
-        if step and not step.is_discarded:
-            launch.require_same_size(step.path, step.size, file)
         _provide_extension()
         preload.import_for_start()
         if file.earlier or seat or from_version or forked:
@@ -144,6 +144,7 @@ def main() -> None:
         from reitos.script.children import child_programs
         from reitos.script.common import run_identity
         from reitos.script.front_ends.front_end import FrontEnd
+        from reitos.script.running import store_process
         from reitos.script.running.run import Run
         from reitos.script.running.step_watch import StepWatch
         from reitos.script.steps import step_files
@@ -151,6 +152,8 @@ def main() -> None:
             from reitos.script.stepping.leaving import Leaving
             from reitos.state.common import descriptor_origins
             descriptor_origins.declare(seat.link.socket.fileno())
+        if is_store_loading:
+            store_process.await_loading(int(control))
         options = runs.beside(file.path, file.name, data, mirror or "none").options
         child_programs.install()
         run = Run(script, file, data, kernel, int(control), options, interval, step.rank if step else None)
@@ -163,6 +166,7 @@ def main() -> None:
         if step:
             of_job.require_fitting(step, script.path)
             run.job_attempt = step.attempt
+            run.step = step
         run.choice.request(from_version, step)
         run.fork.requested, run.fork.is_seeded = forked, bool(seeded)
         run.fallback.origin = origin

@@ -19,7 +19,8 @@ def register(keeper: Any) -> None:
     async def handle(stream: Any, ident: Any, request: dict[str, Any]) -> None:
         from reitos.stale.service import for_kernel
 
-        reply = for_kernel(keeper).answer(request["content"])
+        is_awaited = not request["metadata"].get("reitos_no_wake")
+        reply = for_kernel(keeper).answer(request["content"], is_awaited)
         kernel.session.send(stream, "reitos_stale_reply", reply, request, ident=ident)
 
     def describe_changes(running: str) -> str:

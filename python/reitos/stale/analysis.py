@@ -6,7 +6,7 @@ value. A cell is fresh if it read the tokens that the fresh cells above it left.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 
 from reitos.analysis.names import NAMESPACE_FUNCTIONS
 from reitos.stale.absorbed import absorb_interludes
@@ -69,15 +69,17 @@ def _replay(
     cells: Sequence[Cell], history: Sequence[Execution], settings: SettingHistory, namespace: Namespace
 ) -> Tokens:
     """Sets what the cells found and left when they ran. Returns the current tokens."""
-    owners = {cell.execution or cell.before_edit: cell for cell in cells}
+    owners = {cell.last_run: cell for cell in cells}
     interludes = {run.interlude[0]: cell for run, cell in owners.items() if run and run.interlude}
     rebindings, assignments = Rebindings(namespace.scalars), Assignments(namespace.scalars)
     constants = Constants()
     tokens: Tokens = {}
+    overwriters: dict[tuple[str, Hashable], Execution] = {}  # by a variable and the token that it has lost
     for position, execution in enumerate(history):
         findings = assignments.replay(execution, tokens)
+        before = dict(tokens)
         if cell := owners.get(execution):
-            cell.before = dict(tokens)
+            cell.before = before
         if execution in interludes:
             interludes[execution].before_interlude = dict(tokens)
         mentioned = execution.assigned.union(*(step.reads for step in execution.syntax.steps))
@@ -85,6 +87,7 @@ def _replay(
         tokens.update(dict.fromkeys(execution.removed - execution.unsaved))
         constants.replay(execution, changed, position, tokens)
         configured = settings.replay(execution, position, tokens)
+        overwriters.update(dict.fromkeys(before.items() - tokens.items(), execution))
         if cell:  # an edited cell is expected to use the same settings
             variables = changed | execution.assigned if cell.execution else set()
             cell.outputs = {name: tokens.get(name) for name in variables | configured.names}
@@ -92,6 +95,7 @@ def _replay(
         if cell and cell.execution:
             cell.overwritten, cell.own = findings.overwritten, findings.own
     for cell in cells:
+        cell.overwriters = {overwriters[output] for output in cell.outputs.items() if output in overwriters}
         known = constants.predict(cell.syntax)
         if cell.execution is None:
             cell.outputs.update({name: known.get(name, object()) for name in cell.syntax.facts.may_assign})

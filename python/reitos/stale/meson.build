@@ -10,6 +10,7 @@ stale_files = files(
   'model.py',
   'plan.py',
   'rebinding.py',
+  'rewind.py',
   'service.py',
   'settings.py',
   'since_save.py',

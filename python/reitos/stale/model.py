@@ -30,6 +30,7 @@ class Execution:
     started: float  # seconds since the epoch
     ended: float
     seconds: float  # including the attempts that it has continued
+    parent: int  # the last version before it that has a state; 0 if there is none
     # If it has continued from a savepoint: the runs since then, whose changes its plan has taken over.
     interlude: list[Execution] = field(default_factory=list)
     has_consent: bool = False  # it has continued with `--apply` or `--rerun`
@@ -53,6 +54,7 @@ class Cell:
     own: set[str] = field(default_factory=set)  # likewise
     continues: set[str] = field(default_factory=set)  # the settings among them whose old value mattered
     inputs: dict[str, Cell] = field(default_factory=dict)  # the nearest cell above that sets each one
+    overwriters: set[Execution] = field(default_factory=set)  # the runs that have replaced its outputs
     cause: str = ""  # empty if the cell is fresh
     reason: str = ""
     must_run: bool = False
@@ -62,6 +64,10 @@ class Cell:
     @property
     def label(self) -> str:
         return f"[{self.count or ' '}]"
+
+    @property
+    def last_run(self) -> Execution | None:
+        return self.execution or self.before_edit
 
     def mark(self, cause: str, reason: str, differs: bool = False) -> None:
         if not self.cause:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from reitos.stale.model import Cell, Tokens
 
-RESTORE_SECONDS_MAX = 10.0  # that fresh cells may take only to leave their final value
+RESTORE_SECONDS_MAX = 10.0  # that fresh cells may take only to rebuild a value
 
 
 def make_plan(cells: Sequence[Cell], current: Tokens, scalars: set[str]) -> list[str]:
@@ -39,14 +39,26 @@ def make_plan(cells: Sequence[Cell], current: Tokens, scalars: set[str]) -> list
     return [f"Cell {cell.label} is not run to restore {', '.join(names)}." for cell, names in by_writer.items()]
 
 
+def find_rewind_versions(cells: Sequence[Cell]) -> set[int]:
+    """Returns the versions that hold values for which the plan runs fresh cells, unless those are cheap."""
+    fresh = [cell for cell in cells if cell.must_run and not cell.cause]
+    if _are_cheap(fresh):
+        return set()
+    return {run.parent for cell in fresh for run in cell.overwriters if run.parent}
+
+
+def sum_seconds(cells: Sequence[Cell]) -> float:
+    """Returns how long these cells took when they last ran."""
+    return sum(cell.last_run.seconds for cell in cells if cell.last_run)
+
+
 def _is_loop_variable(cell: Cell, name: str) -> bool:
     return any(step.is_loop_header and name in step.assigns for step in cell.syntax.steps)
 
 
 def _are_cheap(cells: list[Cell]) -> bool:
-    runs = [cell.execution for cell in cells if cell.execution]
-    seconds = sum(run.seconds for run in runs)
-    return seconds <= RESTORE_SECONDS_MAX and not any(run.has_effects for run in runs)
+    has_effects = any(cell.execution.has_effects for cell in cells if cell.execution)
+    return sum_seconds(cells) <= RESTORE_SECONDS_MAX and not has_effects
 
 
 def _leaves_same_token(cell: Cell, name: str, is_repeat: bool, has_scalar: bool) -> bool:

@@ -1,24 +1,27 @@
 """Answers `%reitos stale` and the `reitos_stale_request` shell message (docs/internals/protocol.md).
 
-Runs on the kernel's loop. It reads versions and never runs notebook code.
+Runs on the kernel's loop. Only rewind() changes the kernel's state.
 """
 
 from __future__ import annotations
 
 import functools
+import math
 import os
 import stat
 import time
 import types
-from datetime import datetime
 from pathlib import PurePath
 from typing import Any
 
 from reitos.autosave.records import command
+from reitos.autosave.records.history import started_at
 from reitos.resources.resource_requests import without_request
 from reitos.stale.analysis import analyze
 from reitos.stale.continued import Run, add_interludes, join_continued
 from reitos.stale.model import Cell, Execution, Namespace
+from reitos.stale.plan import find_rewind_versions, sum_seconds
+from reitos.stale.rewind import Rewind, check_out
 from reitos.stale.settings import LIBRARY_STATE
 from reitos.stale.syntax import CellSyntax, parse_cell
 from reitos.state.common.command_cells import ONLY_COMMAND
@@ -43,7 +46,7 @@ def describe_seconds(seconds: float) -> str:
 
 def describe(cell: Cell) -> tuple[str, str, str, str]:
     """Returns the cell's number, first line and reason, and how long its last run took, or "" without one."""
-    last = cell.execution or cell.before_edit
+    last = cell.last_run
     excerpt = cell.source.strip().splitlines()[0][:40]
     took = describe_seconds(last.seconds) if last else ""
     return cell.label, excerpt, cell.reason or "follows a cell that must run", took
@@ -57,10 +60,10 @@ def describe_step(cell: Cell) -> str:
 
 def describe_total(plan: list[Cell]) -> str:
     """Returns a sentence on how long these cells took when they last ran, or "" if none has run."""
-    runs = [run for cell in plan if (run := cell.execution or cell.before_edit)]
+    runs = [cell.last_run for cell in plan if cell.last_run]
     if not runs:
         return ""
-    took = describe_seconds(sum(run.seconds for run in runs))
+    took = describe_seconds(sum_seconds(plan))
     subject = "The cell to run" if len(plan) == 1 else f"The {len(plan)} cells to run"
     untimed = f", not counting {len(plan) - len(runs)} without a recorded run" if len(runs) < len(plan) else ""
     unfinished = "" if all(run.succeeded for run in runs) else " A run that did not finish may take longer."
@@ -74,6 +77,8 @@ class StaleCells:
         self.keeper, self.shell = keeper, keeper.shell
         self.versions: dict[int, dict[str, Any]] = {}
         self.undone: dict[tuple[int, str], bool] = {}  # by a cell's count and key
+        self._failed_rewinds: set[int] = set()  # versions
+        self._offered_at: int | None = None  # the version at which a client was told to rewind, until it does
         self.parse = functools.lru_cache(PARSED_CELLS_MAX)(self.parse_source)
 
     def parse_source(self, source: str) -> CellSyntax:
@@ -100,18 +105,24 @@ class StaleCells:
         self.versions = line
         return list(reversed(line.values()))
 
-    def fetch_history(self) -> list[Execution]:
+    def find_state(self, number: int | None) -> int:
+        """Returns this version, or else its nearest ancestor that has a state. Returns 0 if none has."""
+        while number and self.versions[number].get("coalesced"):
+            number = self.versions[number]["parent"]
+        return number or 0
+
+    def fetch_history(self, until: float = math.inf) -> list[Execution]:
+        """Returns the runs up to the version `until`, oldest first."""
         def variables(names: set[str]) -> set[str]:
             return {name for name in names if name.isidentifier() and ours(name) and not name.endswith("__")}
 
         changes = self.keeper.changes
         history: list[tuple[Run, Execution]] = []
         partial = set(filter(changes.has_vital_loss, changes.lost))  # no version shows what happens in those
-        runs = recompute.cells_of(self.fetch_versions())
+        runs = recompute.cells_of([each for each in self.fetch_versions() if each["version"] <= until])
         for joined in join_continued(runs, self.versions):
             run = joined.cell
             version = self.versions[run.version]
-            started = datetime.fromisoformat(version["started"].replace("Z", "+00:00"))
             # Cells that share a save are each credited with all of its changes.
             changed = self.reachable_changes(run) if run.shares_save else run.changed
             is_observed = "rebound" in version and not joined.commands
@@ -128,9 +139,10 @@ class StaleCells:
                 version.get("settings") or {},
                 {name for name in changed | run.removed if name.startswith(LIBRARY_STATE)},
                 bool(run.effects),
-                started.timestamp(),
-                started.timestamp() + run.seconds,
+                started_at(version),
+                started_at(version) + run.seconds,
                 run.seconds + version.get("earlier_seconds", 0),
+                self.find_state(run.parent),
             )
             history.append((joined, execution))
         return add_interludes(history, self.parse)
@@ -202,11 +214,8 @@ class StaleCells:
             raise Refusal("each cell needs an id, a source and an execution count or null") from None
         return [cell for cell in cells if cell.syntax.key]
 
-    def check(self, cells: list[Cell]) -> list[str]:
+    def check(self, cells: list[Cell], history: list[Execution]) -> list[str]:
         """See analyze()."""
-        if self.keeper.recovery.deferred:
-            raise Refusal("the saved state is not loaded yet; run a cell first")
-        history = self.fetch_history()
         plain = {name for name, known in self.keeper.changes.names.items() if known.digest and not known.codes}
         return analyze(
             cells,
@@ -220,31 +229,70 @@ class StaleCells:
             ),
         )
 
+    def make_plan(self, cells: list[Cell], may_rewind: bool) -> tuple[Rewind | None, list[str]]:
+        """Marks the cells. Returns the rewind that must precede them, and the differences from a clean run."""
+        if self.keeper.recovery.deferred:
+            raise Refusal("the saved state is not loaded yet; run a cell first")
+        history = self.fetch_history()
+        differences = self.check(cells, history)
+        best, plan = None, [cell for cell in cells if cell.must_run]
+        versions = find_rewind_versions(cells) - self._failed_rewinds if may_rewind else set()
+        for version in sorted(versions, reverse=True):
+            predicted = [Cell(cell.id, cell.source, cell.syntax, cell.count) for cell in cells]
+            rewind = Rewind(version, [run for run in history if run.parent >= version], predicted,
+                            self.check(predicted, self.fetch_history(version)))
+            if rewind.is_safe(cells) and sum_seconds(rewind.select(cells)) < sum_seconds(plan):
+                best, plan, differences = rewind, rewind.select(cells), rewind.differences
+        for cell in cells:
+            if best and cell in plan and not cell.must_run:
+                cell.reason = f"ran after version {best.version}"
+            cell.must_run = cell in plan
+        return best, differences
+
+    def rewind(self, version: int) -> None:
+        """Runs `%reitos stale --rewind`. If that fails, later plans do without this version."""
+        self._offered_at = None
+        self._failed_rewinds.add(version)
+        print(*check_out(self.keeper.checkout, version), sep="\n")
+        self._failed_rewinds.remove(version)
+
     def describe_undo(self) -> dict[str, Any] | None:
-        """Returns the cell that *Undo Cell* would revert, from the versions that check() has fetched."""
+        """Returns the cell that *Undo Cell* would revert, from the versions that make_plan() has fetched."""
         step = undo.find_last_change(self.versions.values())
         if step is None:
             return None
         return {"version": max(self.versions), "count": step.count, "excerpt": step.excerpt}
 
-    def answer(self, content: dict[str, Any]) -> dict[str, Any]:
-        """Returns the content of the reply. Never waits for a large save, which would delay the next cell."""
+    def answer(self, content: dict[str, Any], is_awaited: bool) -> dict[str, Any]:
+        """Returns the content of the reply. Never waits for a large save, which would delay the next cell.
+
+        `is_awaited` says that a user wants to run the plan. Otherwise the client only updates its marks.
+        """
         saver = self.keeper.saver
         if saver.due is not None and not saver.deferred and self.keeper.on_loop():
             saver.save_due(saver.defer)
+        if is_awaited:  # a deferred save yields to each request, and so would never end while the client asks
+            saver.on_flush_request()
+        else:
+            self._offered_at = None
         if saver.deferred or saver.writing_large():
             return {"status": "ok", "pending": True, "stale": [], "run": [], "plan": [], "differences": []}
         try:
             cells = self.parse_cells(content.get("cells"))
             self.keeper.notebook.on_client_cells(content["cells"])
-            differences = self.check(cells)
+            # A client that has run a cell instead of rewinding ignores that field, and would never finish.
+            head = self.keeper.ask("log", limit=0)[0]["head"]
+            rewind, differences = self.make_plan(cells, is_awaited and self._offered_at in (None, head))
         except (Refusal, Closed) as error:
             return {"status": "error", "ename": type(error).__name__, "evalue": str(error), "traceback": []}
+        if rewind:
+            self._offered_at = head
         plan = [cell for cell in cells if cell.must_run]
         return {
             "status": "ok",
             "pending": False,
             "run": [cell.id for cell in plan],
+            "rewind": rewind and {"version": rewind.version, "text": rewind.describe(cells)},
             "plan": list(map(describe_step, plan)),
             "duration": describe_total(plan),
             "differences": differences,
@@ -255,10 +303,13 @@ class StaleCells:
     def print_report(self, notebook: str | None) -> None:
         entries, origin = self.keeper.notebook.read(notebook)
         cells = self.parse_cells(entries)
-        differences = self.check(cells)
+        rewind, differences = self.make_plan(cells, may_rewind=True)
         print(f"Stale cells in {origin}: {sum(bool(cell.cause) for cell in cells)} of {len(cells)}.")
         if rows := [describe(cell) for cell in cells if cell.cause or cell.must_run]:
             table(rows, ("CELL", "SOURCE", "REASON", "LAST RUN"), right={"LAST RUN"})
+        if rewind:
+            print(rewind.describe(cells))
+            print(f"To do that, run `%reitos stale --rewind {rewind.version}`.")
         if total := describe_total([cell for cell in cells if cell.must_run]):
             print(total)
         if differences:

@@ -12,9 +12,9 @@ import stat
 import tempfile
 import time
 from collections.abc import Iterator
-from datetime import datetime
 from pathlib import Path, PurePath
 
+from reitos.autosave.records.history import started_at
 from reitos.stale.matching import match_executions
 from reitos.stale.service import StaleCells
 from reitos.state.common import model_caches
@@ -121,7 +121,7 @@ def record_files(stale: StaleCells) -> None:
 
 def _changed_files(stale: StaleCells) -> list[str]:
     version = stale.keeper.ask("show")[0]
-    saved = datetime.fromisoformat(version["started"].replace("Z", "+00:00")).timestamp() + version["seconds"]
+    saved = started_at(version) + version["seconds"]
     strings, found = _strings(stale), {}
     known = _recorded_files(stale)
     brought = stale.keeper.carrier.brought if stale.keeper.carrier else {}

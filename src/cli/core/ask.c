@@ -91,15 +91,12 @@ int ask_shim_at(const struct cli *c, const char *runtime, json_t *request, int t
 static int add_kernels(const struct cli *c, const char *runtime, json_t *kernels, struct err *e)
 {
     autojson json_t *reply = NULL;
-    json_t *model;
-    size_t i;
     int r = ask_shim_at(c, runtime, json_pack("{s:s}", "op", "list"), LIST_MS, &reply, e);
     if (r == ERR_UNAVAILABLE || r == ERR_NOT_FOUND)
         return 0;
-    json_array_foreach(json_object_get(reply, "kernels"), i, model)
-    {
+    json_foreach_item(model, json_object_get(reply, "kernels")) {
         if (runtime)
-            json_object_set_new(model, "runtime", json_string(runtime));
+            json_set_str(model, "runtime", runtime);
         json_array_append(kernels, model);
     }
     return r;
@@ -123,10 +120,9 @@ int ask_kernels(const struct cli *c, json_t **ret, struct err *e)
 
 int ask_pick(const json_t *kernels, const char *prefix, const json_t **ret, struct err *e)
 {
-    const json_t *found = NULL, *k;
-    size_t i, n = strlen(prefix);
-    json_array_foreach(kernels, i, k)
-    {
+    const json_t *found = NULL;
+    size_t n = strlen(prefix);
+    json_foreach_item(k, kernels) {
         if (!n || strncmp(json_get_str(k, "id", ""), prefix, n) != 0)
             continue;
         if (found)

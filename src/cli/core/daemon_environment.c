@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 
 char **daemon_environment(void)
 {
@@ -12,7 +13,7 @@ char **daemon_environment(void)
         count++;
     char **envp = xcalloc(count + 1, sizeof *envp);
     for (size_t i = 0; i < count; i++)
-        if (strncmp(environ[i], "JUPYTERHUB_", 11) != 0 && strncmp(environ[i], "JPY_", 4) != 0)
+        if (!text_starts_with(environ[i], "JUPYTERHUB_") && !text_starts_with(environ[i], "JPY_"))
             envp[kept++] = environ[i];
     return envp;
 }

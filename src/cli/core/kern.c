@@ -1,6 +1,5 @@
 #include "cli/core/kern.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -63,7 +62,7 @@ json_t *kern_environ(void)
             continue;
         autofree char *name = xstrndup(*v, (size_t)(eq - *v));
         /* A value that is not UTF-8 cannot travel as JSON; it is left out. */
-        IGNORE_RESULT(json_object_set_new(o, name, json_string(eq + 1)));
+        IGNORE_RESULT(json_set_str(o, name, eq + 1));
     }
     return o;
 }
@@ -371,12 +370,12 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     add_env(request, conf->env);
     for (int i = 0; i < conf->nargs; i++)
         json_array_append_new(json_object_get(request, "argv"), json_string(conf->args[i]));
-    json_object_set_new(request, "op", json_string("start"));
-    json_object_set_new(request, "user", json_string(conf->user ? conf->user : usage_user()));
-    json_object_set_new(request, "cwd", json_string(conf->cwd));
+    json_set_str(request, "op", "start");
+    json_set_str(request, "user", conf->user ? conf->user : usage_user());
+    json_set_str(request, "cwd", conf->cwd);
     json_object_set(request, "annotation", conf->annotation);
-    json_object_set_new(request, "restart", json_boolean(conf->recovers));
-    json_object_set_new(request, "env_complete", json_boolean(conf->env));
+    json_set_bool(request, "restart", conf->recovers);
+    json_set_bool(request, "env_complete", conf->env);
     if (conf->inherit_attributes) {
         struct proc_attributes own;
         proc_attributes_own(&own);
@@ -385,8 +384,8 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     if (conf->restore)
         json_object_set_new(request, "after", json_pack("{s:b}", "restore", 1));
     if (conf->resume)
-        json_object_set_new(request, "resume", json_true());
-    json_object_set_new(request, "own", json_true()); /* also when we are killed */
+        json_set_bool(request, "resume", true);
+    json_set_bool(request, "own", true); /* also when we are killed */
     *ret = request;
     return 0;
 }
@@ -416,10 +415,10 @@ int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf
     }
     k->from = !conf->adopt;
     if (conf->adopt)
-        json_object_set_new(request, "op", json_string("own"));
+        json_set_str(request, "op", "own");
     k->argv = json_incref(json_object_get(request, "argv"));
     k->journal_dir = shimc_journal_dir(k->shim, k->id);
-    json_object_set_new(request, "k", json_string(k->id));
+    json_set_str(request, "k", k->id);
     shimc_call(k->shim, request, START_MS, on_started, k);
     *ret = k;
     return 0;

@@ -68,15 +68,11 @@ void served_free(struct served *s)
 
 const char *served_kernel(const json_t *kernels, const char *path)
 {
-    const json_t *k, *s;
-    size_t i, j;
-    json_array_foreach(kernels, i, k)
-    {
+    json_foreach_item(k, kernels) {
         const char *proxied = json_get_str(json_object_get(k, "annotation"), "notebook", NULL);
         if (path && proxied && !strcmp(proxied, path))
             return json_get_str(k, "id", "");
-        json_array_foreach(json_object_get(json_object_get(k, "annotation"), "sessions"), j, s)
-        {
+        json_foreach_item(s, json_object_get(json_object_get(k, "annotation"), "sessions")) {
             if (path && !strcmp(json_get_str(s, "path", ""), path))
                 return json_get_str(k, "id", "");
         }

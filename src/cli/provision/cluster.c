@@ -1,7 +1,6 @@
 /* reitos cluster: sets up several nodes. init makes one file for each host, join installs it there.
  * Nodes that come and go: noderun.c, slurm.c.
  */
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/param.h>
@@ -69,7 +68,7 @@ static int write_invitation(const struct cli *c, const struct link_identity *aut
     autojson json_t *settings = json_deep_copy(records);
     if (!cli_given(c, "meta") && i < members_of(hosts)) {
         autofree char *config = cluster_etcd_config(hosts, members_of(hosts), i, false);
-        json_object_set_new(settings, "etcd", json_string(config));
+        json_set_str(settings, "etcd", config);
     }
     int rc = cluster_write_join_file(cluster_folder(c), authority, host, settings, e);
     if (rc == 0)

@@ -204,7 +204,7 @@ static char *resolve_routable_address(const char *name)
         char text[NI_MAXHOST];
         if (getnameinfo(a->ai_addr, a->ai_addrlen, text, sizeof text, NULL, 0, NI_NUMERICHOST) ==
                 0 &&
-            strncmp(text, "127.", 4) != 0 && strcmp(text, "::1") != 0)
+            !text_starts_with(text, "127.") && strcmp(text, "::1") != 0)
             found = format_ip_address(text);
     }
     freeaddrinfo(list);
@@ -235,7 +235,7 @@ static char *build_meta_url(const json_t *join, const char *dir)
 {
     const char *url = json_get_str(join, "meta", "");
     const char *user = json_get_str(join, "etcd_user", NULL);
-    if (strncmp(url, "node://", 7) == 0)
+    if (text_starts_with(url, "node://"))
         return xasprintf("%s?key=%s/node.pem", url, dir);
     if (user)
         return xasprintf("%s?ca=%s/etcd-ca.crt&cert=%s/client.crt&key=%s/"

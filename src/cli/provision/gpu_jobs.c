@@ -117,8 +117,8 @@ static void submit(struct gpu_jobs *g, const json_t *cell)
     }
     log_info("submitted a GPU job", "job", id.name, "request", need, NULL);
     json_t *job = json_deep_copy(cell);
-    json_object_set_new(job, "scope", json_string(id.scope));
-    json_object_set_new(job, "wanted", json_true());
+    json_set_str(job, "scope", id.scope);
+    json_set_bool(job, "wanted", true);
     json_object_set_new(g->jobs, id.name, job);
     g->pause_us = PAUSE_MIN_US;
     g->query_us = sys.mono_us() + g->pause_us;
@@ -130,14 +130,14 @@ static void submit(struct gpu_jobs *g, const json_t *cell)
 static int64_t elapsed_us(json_t *job, const char *key)
 {
     if (!json_object_get(job, key))
-        json_object_set_new(job, key, json_integer(sys.mono_us()));
+        json_set_int(job, key, sys.mono_us());
     return sys.mono_us() - json_get_int(job, key, 0);
 }
 
 static void set_status(json_t *job, char *text, bool failed)
 {
     json_object_set_new(job, "status", text_value(text));
-    json_object_set_new(job, "failed", json_boolean(failed));
+    json_set_bool(job, "failed", failed);
     free(text);
 }
 
@@ -160,7 +160,7 @@ static void update_status(const struct provider *p, const char *name, json_t *jo
         return;
     }
     if (s.phase == JOB_EVICTED) {
-        json_object_set_new(job, "evicted", json_true());
+        json_set_bool(job, "evicted", true);
         return;
     }
     if (s.phase != JOB_RUNNING)
@@ -189,7 +189,7 @@ static void query_jobs(struct gpu_jobs *g)
     json_object_foreach(g->jobs, id, job)
     {
         update_status(g->provider, id, job);
-        json_object_set_new(job, "fresh", json_true());
+        json_set_bool(job, "fresh", true);
     }
     g->pause_us = MIN(g->pause_us * 3 / 2, PAUSE_MAX_US);
     g->query_us = sys.mono_us() + g->pause_us;
@@ -198,10 +198,7 @@ static void query_jobs(struct gpu_jobs *g)
 const json_t *gpu_jobs_find_node(const struct provider *p, const json_t *nodes, const char *job)
 {
     autofree char *name = xasprintf("%s-%s", p->ops->node_prefix, job);
-    size_t i;
-    json_t *node;
-    json_array_foreach(nodes, i, node)
-    {
+    json_foreach_item(node, nodes) {
         if (!strcmp(json_get_str(node, "name", ""), name) && json_get_bool(node, "up", 0))
             return node;
     }
@@ -273,7 +270,7 @@ static bool is_held_by_last_job(struct gpu_jobs *g, const json_t *cell)
         json_object_del(g->used, json_get_str(cell, "last_node", ""));
         return false;
     }
-    json_object_set_new(job, "next_us", json_integer(waited_us * 5 / 4));
+    json_set_int(job, "next_us", waited_us * 5 / 4);
     autofree char *text =
         xasprintf("Waiting for %s %s to end. " CANCEL_HINT, p->ops->noun, id.name);
     report(g, cell, text, false);
@@ -285,7 +282,7 @@ static void serve_cell(struct gpu_jobs *g, json_t *cell)
     const char *node = json_get_str(cell, "node", NULL);
     if (!json_get_int(cell, "devices", 0) || is_held_by_last_job(g, cell))
         return;
-    json_object_set_new(cell, "continues", json_true()); /* for report() */
+    json_set_bool(cell, "continues", true); /* for report() */
     json_t *job = job_for(g, cell);
     if (node) {
         autofree char *text = xasprintf("Migrating the kernel to %s.", node);
@@ -300,7 +297,7 @@ static void serve_cell(struct gpu_jobs *g, json_t *cell)
     } else if (!job) {
         submit(g, cell);
     } else {
-        json_object_set_new(job, "wanted", json_true());
+        json_set_bool(job, "wanted", true);
         const char *status = json_get_str(job, "status", NULL);
         bool failed = json_get_bool(job, "failed", 0);
         if (status && (failed || json_get_bool(job, "fresh", 0)))
@@ -346,15 +343,14 @@ static void drop_finished_jobs(struct gpu_jobs *g)
 void gpu_jobs_poll(struct gpu_jobs *g)
 {
     autojson json_t *cells = NULL;
-    size_t i;
-    json_t *cell;
     if (json_object_size(g->jobs) && sys.mono_us() >= g->query_us)
         query_jobs(g);
     if (api_call(g->cli, "GET", "reitos/api/demand", NULL, &cells, NULL) < 0)
         return; /* the daemon is starting */
     if (json_object_size(g->jobs))
         check_nodes(g); /* after the cells, so that a job that has taken one counts as up */
-    json_array_foreach(cells, i, cell) serve_cell(g, cell);
+    json_foreach_item(cell, cells)
+        serve_cell(g, cell);
     drop_finished_jobs(g);
     if (g->provider->ops->maintain)
         g->provider->ops->maintain(g->provider);

@@ -25,7 +25,7 @@ static int write_host_file(const struct site_folder *site, size_t index, struct 
         json_pack("s+", site->host_authority.certificate, site->client_authority.certificate));
     if (index < members) {
         autofree char *config = cluster_etcd_config(hosts, members, index, true);
-        json_object_set_new(settings, "etcd", json_string(config));
+        json_set_str(settings, "etcd", config);
     }
     rc = cluster_write_join_file(site->root.path, &site->host_authority, host, settings, e);
     if (rc == 0)
@@ -46,8 +46,7 @@ static int add_hosts(const struct cli *c, struct site_folder *site, struct err *
         if (!strcmp(json_get_str(json_array_get(hosts, i), "node", ""), "root"))
             rc = err_set(e, ERR_INVALID, "a host cannot be named root, as etcd's administrator is");
     if (is_new)
-        json_object_set_new(site->config, "members",
-                            json_integer((json_int_t)MIN(count, ETCD_MEMBERS_MAX)));
+        json_set_int(site->config, "members", (json_int_t)MIN(count, ETCD_MEMBERS_MAX));
     if (rc == 0)
         rc = site_folder_save(site, e);
     for (size_t i = 0; i < count && rc == 0; i++)

@@ -58,7 +58,7 @@ static int read_folder(const char *path, json_t *files, struct err *e)
         autofree char *file = xasprintf("%s/%s", path, entry->d_name);
         autobuf struct buf text = BUF_INIT(1 << 20);
         rc = fs_read_path(file, text.max, &text, e);
-        json_object_set_new(files, entry->d_name, json_string(buf_str(&text)));
+        json_set_str(files, entry->d_name, buf_str(&text));
     }
     closedir(dir);
     return rc;
@@ -143,7 +143,7 @@ static int allocate_ports(const struct session *s, int64_t *ret, struct err *e)
         return err_set(e, ERR_INVALID,
                        "port %lld is not between 1024 and 65534; check --first-port",
                        (long long)*ret);
-    json_object_set_new(s->site.config, "next_port", json_integer(*ret + PORTS_PER_USER));
+    json_set_int(s->site.config, "next_port", *ret + PORTS_PER_USER);
     return 0;
 }
 

@@ -223,7 +223,7 @@ static int is_wanted(const struct cli *c, const char *job)
 {
     for (int i = 1; i < c->noperands; i++) {
         const char *word = c->operands[i];
-        if (!strcmp(strncmp(word, "slurm-", 6) ? word : word + 6, job))
+        if (!strcmp(text_starts_with(word, "slurm-") ? word + 6 : word, job))
             return 1;
     }
     return c->noperands == 1;

@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/process/child.h"
 #include "cli/provision/cluster_files.h"
@@ -25,7 +26,7 @@ static char **environ_without_squeue_filters(void)
         count++;
     char **kept = xcalloc(count + 1, sizeof *kept), **end = kept;
     for (char **entry = environ; *entry; entry++) {
-        if (strncmp(*entry, "SQUEUE_", 7) != 0)
+        if (!text_starts_with(*entry, "SQUEUE_"))
             *end++ = *entry;
     }
     return kept;
@@ -104,7 +105,7 @@ static int remember_cluster(const char *dir, const char *cluster, struct err *e)
     int rc = read_clusters(dir, &clusters, e);
     if (rc < 0 || json_object_get(clusters, cluster))
         return rc;
-    json_object_set_new(clusters, cluster, json_true());
+    json_set_bool(clusters, cluster, true);
     return cluster_write_json(dir, CLUSTERS_FILE, clusters, e);
 }
 

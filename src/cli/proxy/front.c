@@ -253,7 +253,7 @@ void front_reply(struct front *f, struct jmsg *request, const char *type, json_t
     autojson json_t *body = content;
     const struct jhead *h;
     struct err e = {0};
-    json_object_set_new(body, "status", json_string("ok"));
+    json_set_str(body, "status", "ok");
     autojmsg struct jmsg *m =
         jmsg_make(request->channel, type, jsession_id(&f->session), request, body);
     if (jmsg_head(m, &h, &e) >= 0)

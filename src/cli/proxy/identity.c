@@ -48,7 +48,7 @@ void identity_init(struct identity *i, const struct cli *c, const char *kernel_n
                               "kernel_name", kernel_name);
     /* Consoles and unsaved notebooks have a name but no file, and get a history of their own. */
     if (session && !(is_file(session) && set_notebook(i, session)))
-        json_object_set_new(i->annotation, "path", json_string(session));
+        json_set_str(i->annotation, "path", session);
 }
 
 bool identity_is_interactive(const struct identity *i)
@@ -86,7 +86,7 @@ int identity_claim(struct identity *i, const char *connection_file, bool keeps_i
     i->is_restart = unlink(restarted) == 0;
     /* Batch tools may name the notebook too, but only a server puts an ID in the file's name. */
     if (json_object_get(i->annotation, "notebook")) {
-        json_object_set_new(i->annotation, "interactive", json_true());
+        json_set_bool(i->annotation, "interactive", true);
         i->resume = i->cli->conf.resume_kernels && !i->is_restart;
     }
     return 0;
@@ -112,7 +112,7 @@ bool identity_name(struct identity *i, const char *path, const char *session)
 {
     if (json_object_get(i->annotation, "notebook") || !set_notebook(i, path))
         return false;
-    json_object_set_new(i->annotation, "interactive", json_true());
+    json_set_bool(i->annotation, "interactive", true);
     if (session)
         i->is_restart |= client_end_is_restart(i->cli->conf.data, session);
     /* A file on another machine cannot be compared with the history, which is then only offered. */

@@ -44,8 +44,7 @@ const json_t *missed_cells(struct missed *s)
                               json_pack("{s:s,s:s,s:s}", "output_type", "stream", "name", "stderr",
                                         "text", "REITOS kept only the first 64 MiB of output.\n"));
     json_object_set_new(last_cell(s), "outputs", outputs);
-    json_object_set_new(last_cell(s), "execution_count",
-                        json_integer(nb_cell_execution_count(s->fold)));
+    json_set_int(last_cell(s), "execution_count", nb_cell_execution_count(s->fold));
     return s->cells;
 }
 
@@ -132,19 +131,16 @@ void missed_show(struct missed *s, struct jmsg *host)
 {
     assert(!s->host);
     s->host = jmsg_ref(host);
-    const json_t *cells = missed_cells(s), *cell, *output;
-    size_t i, j;
+    const json_t *cells = missed_cells(s);
     if (json_array_size(cells))
         front_status(s->front, host, "busy");
-    json_array_foreach(cells, i, cell)
-    {
+    json_foreach_item(cell, cells) {
         bool is_running = s->fold && cell == last_cell(s);
         if (is_running)
             show_running(s);
         else
             show_notice(s, NOTICE_INFO, cell, "kept running after its window closed. Its output:");
-        json_array_foreach(json_object_get(cell, "outputs"), j, output)
-        {
+        json_foreach_item(output, json_object_get(cell, "outputs")) {
             show_output(s, json_get_str(output, "output_type", ""), output);
         }
         if (!is_running)
@@ -185,7 +181,7 @@ bool missed_feed(struct missed *s, struct jmsg *m)
     if (jmsg_is(m, "execute_reply")) {
         json_object_set(cell, "status", json_object_get(content, "status"));
     } else if (!strcmp(json_get_str(content, "execution_state", ""), "idle")) {
-        json_object_set_new(cell, "idle", json_true());
+        json_set_bool(cell, "idle", true);
     } else if (jmsg_is(m, "input_request") && !s->question) {
         s->question = jmsg_ref(m);
         ask_question(s);

@@ -22,16 +22,13 @@ static char *record_path(const char *data, const char *notebook)
 static json_t *find_cell(const json_t *notebook, const json_t *missed)
 {
     const char *source = json_get_str(missed, "source", "");
-    json_t *found = NULL, *cell;
-    size_t i;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_t *found = NULL;
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (json_equal(json_object_get(cell, "id"), json_object_get(missed, "id")) &&
             json_object_get(cell, "outputs"))
             return cell;
     }
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         autofree char *text = nb_source(cell);
         if (strcmp(json_get_str(cell, "cell_type", ""), "code") != 0 || strcmp(text, source) != 0)
             continue;
@@ -45,10 +42,7 @@ static json_t *find_cell(const json_t *notebook, const json_t *missed)
 static bool set_outputs(json_t *notebook, const json_t *cells)
 {
     bool changed = false;
-    const json_t *missed;
-    size_t i;
-    json_array_foreach(cells, i, missed)
-    {
+    json_foreach_item(missed, cells) {
         json_t *cell = find_cell(notebook, missed);
         if (!cell)
             continue;

@@ -60,7 +60,7 @@ bool unattended_find(struct identity *identity, const struct kern_conf *conf,
         autofree char *text = xasprintf("%s %lld", identity->id, from);
         if (fs_write_path(path, text, strlen(text), 0600, &e) < 0)
             log_warn("the server will not show the running cell", "reason", e.msg, NULL);
-        json_object_set_new(identity->annotation, "adopter", json_integer(getpid()));
+        json_set_int(identity->annotation, "adopter", getpid());
         *ret_from = (uint64_t)from;
         return true;
     }

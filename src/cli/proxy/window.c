@@ -91,12 +91,10 @@ static json_t *settle_others(struct window *w)
 {
     struct err e = {0};
     autojson json_t *kernels = NULL;
-    json_t *found = NULL, *model;
-    size_t i;
+    json_t *found = NULL;
     if (ask_kernels(w->identity->cli, &kernels, &e) < 0)
         warn(w, "Cannot check for a running kernel of this notebook", e.msg);
-    json_array_foreach(kernels, i, model)
-    {
+    json_foreach_item(model, kernels) {
         const json_t *annotation = json_object_get(model, "annotation");
         const char *id = json_get_str(model, "id", "");
         bool is_ours = !strcmp(json_get_str(annotation, "notebook", ""), w->notebook);
@@ -193,7 +191,7 @@ static bool open_notebook(struct window *w, struct jmsg *request)
     autojson json_t *other = NULL;
     if (!sys.env("JPY_PARENT_PID")) {
         w->phase = PHASE_ATTACHED;
-        json_object_set_new(annotation, "window", json_string(w->session));
+        json_set_str(annotation, "window", w->session);
         json_object_set(annotation, "launch", kern_argv(w->kern));
         other = settle_others(w);
     }
@@ -303,7 +301,7 @@ bool window_detach(struct window *w)
         from = w->running;
     client_end_leave(w->data);
     struct err e = {0};
-    json_object_set_new(w->identity->annotation, "detached", json_integer((json_int_t)from));
+    json_set_int(w->identity->annotation, "detached", (json_int_t)from);
     if (identity_annotate(w->identity, &e) < 0) {
         log_warn("cannot keep the kernel without its window", "reason", e.msg, NULL);
         return false;

@@ -21,9 +21,12 @@
 #include "history/stateask.h"
 #include "history/statechan.h"
 #include "mirror/mirror.h"
+#include "store/ceiling.h"
 
 #define STAND_BY_MS 50
 #define CREATION_WAIT_US 10000000
+#define SMALL_STORE_BYTES ((uint64_t)256 << 20) /* is pruned in milliseconds */
+#define PRUNING_SHARE 16 /* pruning a store takes less time than saving this part of it */
 
 struct keep {
     uv_loop_t *loop;
@@ -37,8 +40,9 @@ struct keep {
     struct history_limit limit;
     struct store_options options;
     struct loop_timer *stand_by;
-    int roles_fd;             /* base/process/daemon_lock.h; open while `stand_by` runs */
-    uint64_t pruned_bytes;    /* statechan_saved_bytes() at the last pruning */
+    int roles_fd;          /* base/process/daemon_lock.h; open while `stand_by` runs */
+    uint64_t pruned_bytes; /* statechan_saved_bytes() at the last pruning */
+    bool has_pruned;
     int ours;                 /* the store is: nobody else writes to it */
     char ended[SYS_UUID_MAX]; /* a kernel whose end is to be recorded, or empty */
     /* of the operation that is waited for */
@@ -66,7 +70,8 @@ static void on_assigned(void *arg, const struct err *e, const char *lineage, uin
 
 static int open_store(struct keep *k, const struct cli *c, struct err *e)
 {
-    struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20};
+    struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20,
+                              .defers_loading = !*k->mirror}; /* a mirror reads it at once */
     k->options = o;
     int rc = history_limit_load(k->data, c->conf.history_limit, &k->limit, e);
     if (rc < 0)
@@ -157,8 +162,11 @@ static void on_answer(void *arg, const struct err *e, json_t *answer,
 int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e)
 {
     struct stateask_conf conf = {k->loop, k->store, k->lineages, k->data};
-    stateask(&conf, k->lineage, 0, NULL, question, on_answer, k);
-    int rc = wait_done(k, e);
+    int rc = store_load(k->store, e);
+    if (rc == 0) {
+        stateask(&conf, k->lineage, 0, NULL, question, on_answer, k);
+        rc = wait_done(k, e);
+    }
     json_decref(question);
     if (rc == 0)
         *ret = STEAL(k->answer);
@@ -187,16 +195,35 @@ static void start_pruning(struct keep *k)
     retention_run(&c, on_thinned, NULL);
 }
 
-/* The autosaves of a long cell would fill the disk before the run ends. */
+static void await_pruning(struct keep *k)
+{
+    while (!retention_idle())
+        uv_run(k->loop, UV_RUN_ONCE);
+}
+
+/* Pruning takes longer as the store grows. The end of a run waits for it only if that time is
+ * small, by itself or beside that of the run's saves. The space budget has a watch of its own. */
+static bool prunes_at_end(const struct keep *k)
+{
+    uint64_t saved = statechan_saved_bytes(k->chan);
+    return store_file_bytes(k->store) <= SMALL_STORE_BYTES + PRUNING_SHARE * saved;
+}
+
+/* Prunes in the background: at the first save if the run's end is not going to, and then in steps,
+ * because the autosaves of a long cell would fill the disk before the run ends. */
 static void on_saved(void *arg, const char *kernel, uint64_t version, const char *failed)
 {
     struct keep *k = arg;
     (void)kernel, (void)version, (void)failed;
-    uint64_t saved = k->chan ? statechan_saved_bytes(k->chan) : 0;
-    if (saved < k->pruned_bytes + RETENTION_STEP_BYTES || !retention_idle())
+    if (!k->chan || !retention_idle())
         return;
-    k->pruned_bytes = saved;
-    start_pruning(k);
+    uint64_t saved = statechan_saved_bytes(k->chan);
+    bool is_first = !k->has_pruned && !prunes_at_end(k); /* a failed save may need the space */
+    if (is_first || saved >= k->pruned_bytes + RETENTION_STEP_BYTES) {
+        k->has_pruned = true;
+        k->pruned_bytes = saved;
+        start_pruning(k);
+    }
 }
 
 int keep_serve(struct keep *k, struct err *e)
@@ -210,7 +237,10 @@ int keep_serve(struct keep *k, struct err *e)
                                .options = k->conf,
                                .saved = on_saved,
                                .arg = k};
-    return k->ours ? statechan_new(&c, &k->chan, e) : 0;
+    if (!k->ours)
+        return 0;
+    int rc = store_load(k->store, e);
+    return rc < 0 ? rc : statechan_new(&c, &k->chan, e);
 }
 
 static bool has_daemon(const struct keep *k)
@@ -283,23 +313,12 @@ void keep_hand_over(struct keep *k)
     statechan_free(STEAL(k->chan));
     if (!has_copy || rename(copy, socket) < 0)
         fprintf(stderr, "Warning: %s: %s\n", copy, strerror(errno));
-    while (!retention_idle())
-        uv_run(k->loop, UV_RUN_ONCE);
+    await_pruning(k);
     mirror_hand_over(k->store);
     store_close(k->store);
     k->store = reader;
     k->ours = 0;
     k->pruned_bytes = 0;
-}
-
-/* Without a daemon nobody else drops old versions. */
-static void thin(struct keep *k)
-{
-    while (!retention_idle())
-        uv_run(k->loop, UV_RUN_ONCE);
-    start_pruning(k);
-    while (!retention_idle())
-        uv_run(k->loop, UV_RUN_ONCE);
 }
 
 void keep_record_end(struct keep *k, const char *kernel)
@@ -324,13 +343,17 @@ void keep_close(struct keep *k)
     /* This can take minutes. Other runs are served meanwhile, and a successor is told to wait. */
     while (statechan_has_orphaned_save(k->chan))
         uv_run(k->loop, UV_RUN_ONCE);
+    bool prunes = k->chan && prunes_at_end(k); /* without a daemon, nobody else does */
     statechan_free(k->chan);
     if (*k->ended)
         record_end(k);
     while (k->lineages && last_run_is_writing(k->lineages, NULL)) /* for kernels of others */
         uv_run(k->loop, UV_RUN_ONCE);
-    if (k->chan)
-        thin(k);
+    await_pruning(k);
+    if (prunes) {
+        start_pruning(k);
+        await_pruning(k);
+    }
     if (k->lineage)
         lineage_written(k->lineages, k->out, false);
     lineages_flush(k->lineages);

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/list.h"
 #include "wire/nb.h"
 
@@ -117,7 +118,7 @@ int nbcapture_feed(struct nbcapture *c, struct jmsg *m)
     const struct jhead *h;
     if (jmsg_head(m, &h, NULL) < 0)
         return 0;
-    if (strncmp(h->msg_type, "comm_", 5) == 0)
+    if (text_starts_with(h->msg_type, "comm_"))
         feed_comm(c, m);
     else if (strcmp(h->msg_type, "update_display_data") == 0)
         update_displays(c, m);

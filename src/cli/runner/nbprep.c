@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "wire/nb.h"
 
@@ -22,7 +23,7 @@ static void fresh_id(json_t *cell)
 {
     char id[9];
     sys_random_hex(id, 4);
-    json_object_set_new(cell, "id", json_string(id));
+    json_set_str(cell, "id", id);
 }
 
 static void upgrade_cell(json_t *cell)
@@ -50,13 +51,13 @@ void nbprep_upgrade(json_t *notebook)
         while (!valid_id(json_get_str(cell, "id", "")) ||
                json_object_get(seen, json_get_str(cell, "id", "")))
             fresh_id(cell);
-        json_object_set_new(seen, json_get_str(cell, "id", ""), json_true());
+        json_set_bool(seen, json_get_str(cell, "id", ""), true);
         upgrade_cell(cell);
     }
     if (!json_is_object(json_object_get(notebook, "metadata")))
         json_object_set_new(notebook, "metadata", json_object());
     if (json_get_int(notebook, "nbformat_minor", 0) < 5)
-        json_object_set_new(notebook, "nbformat_minor", json_integer(5));
+        json_set_int(notebook, "nbformat_minor", 5);
 }
 
 const char *nbprep_kernel(const json_t *notebook)
@@ -81,7 +82,7 @@ static int put_json_scalar(struct buf *b, const json_t *v, enum scalar_style sty
     int rc = style == STYLE_PYTHON ? nb_write_json(v, &text) : json_write(v, &text);
     for (const char *p = buf_str(&text); *p && rc == 0;) {
         size_t i = 0, n = COUNTOF(separators);
-        while (i < n && strncmp(p, separators[i][0], strlen(separators[i][0])))
+        while (i < n && !text_starts_with(p, separators[i][0]))
             i++;
         rc = i < n ? buf_puts(b, separators[i][1]) : buf_append(b, p, 1);
         p += i < n ? strlen(separators[i][0]) : 1;
@@ -250,10 +251,8 @@ int nbprep_param(const char *text, char **ret_name, char **ret_literal, struct e
 
 int nbprep_tagged(const json_t *cell, const char *tag)
 {
-    const json_t *tags = json_object_get(json_object_get(cell, "metadata"), "tags"), *t;
-    size_t i;
-    json_array_foreach(tags, i, t)
-    {
+    const json_t *tags = json_object_get(json_object_get(cell, "metadata"), "tags");
+    json_foreach_item(t, tags) {
         if (json_is_string(t) && !strcmp(json_string_value(t), tag))
             return 1;
     }
@@ -295,10 +294,7 @@ void nbprep_inject(json_t *notebook, const json_t *params)
 
 const json_t *nbprep_shown_error(const json_t *cell)
 {
-    const json_t *output;
-    size_t i;
-    json_array_foreach(json_object_get(cell, "outputs"), i, output)
-    {
+    json_foreach_item(output, json_object_get(cell, "outputs")) {
         const char *status = json_get_str(output, "evalue", "");
         int is_clean_exit = !strcmp(json_get_str(output, "ename", ""), "SystemExit") &&
                             (!*status || !strcmp(status, "0"));

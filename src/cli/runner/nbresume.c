@@ -29,10 +29,7 @@ static struct cells cells_of(const json_t *notebook)
 {
     const json_t *all = json_object_get(notebook, "cells");
     struct cells c = {xcalloc(json_array_size(all) + 1, sizeof *c.list), 0};
-    size_t i;
-    json_t *cell;
-    json_array_foreach(all, i, cell)
-    {
+    json_foreach_item(cell, all) {
         if (nbresume_cell(cell, NULL))
             c.list[c.n++] = cell;
     }
@@ -125,13 +122,11 @@ uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t
 {
     struct cells c = cells_of(notebook);
     int64_t best = 0;
-    size_t i;
-    json_t *v;
     *ret = 0;
     autojson json_t *index = json_object(), *verified = json_object();
-    json_array_foreach(versions, i, v) add_to_index(index, v);
-    json_array_foreach(versions, i, v)
-    {
+    json_foreach_item(v, versions)
+        add_to_index(index, v);
+    json_foreach_item(v, versions) {
         size_t n = (size_t)json_get_int(v, "execution_count", 0);
         if (n < 1 || n > most || n > c.n || n < *ret || !is_line(&c, index, verified, v) ||
             !is_done(&c, index, v, allow_errors))
@@ -178,12 +173,10 @@ uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_
     struct cells c = cells_of(notebook);
     autojson json_t *index = json_object();
     int64_t best = 0, edited = 0, count = (int64_t)done + 1;
-    size_t i;
-    json_t *v;
-    json_array_foreach(versions, i, v) add_to_index(index, v);
+    json_foreach_item(v, versions)
+        add_to_index(index, v);
     int64_t start = skip_idle_versions(index, (int64_t)version);
-    json_array_foreach(versions, i, v)
-    {
+    json_foreach_item(v, versions) {
         int resumable = json_get_bool(json_object_get(v, "autosave"), "resumable", 0) &&
                         !json_get_bool(v, "superseded", 0);
         if (done >= c.n || json_get_int(v, "execution_count", 0) != count ||
@@ -218,7 +211,7 @@ json_t *nbresume_lost_output(const json_t *notebook, const json_t *versions, con
     struct cells c = cells_of(output);
     for (size_t i = 0; i < c.n; i++) {
         json_object_set_new(c.list[i], "outputs", json_array());
-        json_object_set_new(c.list[i], "execution_count", json_integer((json_int_t)i + 1));
+        json_set_int(c.list[i], "execution_count", (json_int_t)i + 1);
     }
     free(c.list);
     json_object_set_new(output, "metadata", json_object());
@@ -229,10 +222,8 @@ json_t *nbresume_lost_output(const json_t *notebook, const json_t *versions, con
 json_t *nbresume_partial_outputs(const json_t *old, size_t done)
 {
     struct cells c = cells_of(old);
-    json_t *kept = json_array(), *output;
-    size_t i;
-    json_array_foreach(done < c.n ? json_object_get(c.list[done], "outputs") : NULL, i, output)
-    {
+    json_t *kept = json_array();
+    json_foreach_item(output, done < c.n ? json_object_get(c.list[done], "outputs") : NULL) {
         if (strcmp(json_get_str(output, "output_type", ""), "error") != 0)
             json_array_append(kept, output);
     }
@@ -243,12 +234,10 @@ json_t *nbresume_partial_outputs(const json_t *old, size_t done)
 /* Adds names that are not there yet; of those that `only` lists, if it is not NULL. */
 static void add_names(json_t *to, const json_t *names, const json_t *only, const json_t *version)
 {
-    size_t i, j;
-    json_t *name, *v;
-    json_array_foreach(names, i, name)
-    {
+    json_foreach_item(name, names) {
         int listed = !only;
-        json_array_foreach(only, j, v) listed = listed || json_equal(name, v);
+        json_foreach_item(v, only)
+            listed = listed || json_equal(name, v);
         if (listed && !json_object_get(to, json_string_value(name)))
             json_object_set(to, json_string_value(name), (json_t *)version);
     }

@@ -70,8 +70,6 @@ struct nbrun {
     struct loop_timer *tick, *deadline;
 };
 
-static void next_cell(struct nbrun *r);
-
 /* For cells that a successful run leaves out, whose old output would pass for a result. */
 static void clear_outputs(json_t *cell)
 {
@@ -83,10 +81,7 @@ static void clear_outputs(json_t *cell)
 
 void nbrun_clear_skipped(json_t *notebook)
 {
-    json_t *cell;
-    size_t i;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (nbprep_tagged(cell, "skip-execution"))
             clear_outputs(cell);
     }
@@ -94,11 +89,9 @@ void nbrun_clear_skipped(json_t *notebook)
 
 int nbrun_report_shown_errors(const json_t *notebook)
 {
-    const json_t *cell;
-    size_t i, number = 0;
+    size_t number = 0;
     int code = 0;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (!nbresume_cell(cell, NULL))
             continue;
         number++;
@@ -116,16 +109,14 @@ int nbrun_report_shown_errors(const json_t *notebook)
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
 {
     struct nbrun *r = xcalloc(1, sizeof(*r));
-    json_t *cells = json_object_get(conf->notebook, "cells"), *cell;
-    size_t i;
+    json_t *cells = json_object_get(conf->notebook, "cells");
     r->loop = loop;
     r->conf = *conf;
     r->cells = xcalloc(json_array_size(cells) + 1, sizeof(*r->cells));
     r->widgets = nb_widgets_new();
     r->capture = nbcapture_new(r->widgets);
     sys_uuid(r->session);
-    json_array_foreach(cells, i, cell)
-    {
+    json_foreach_item(cell, cells) {
         if (nbresume_cell(cell, NULL))
             r->cells[r->ncells++].cell = cell;
     }
@@ -384,7 +375,7 @@ static bool is_about_result(const struct nbrun *r)
 static void next_cell(struct nbrun *r)
 {
     int complete = !r->ending && r->at == r->ncells;
-    if (complete && r->conf.keep && r->step == RUN_CELLS && r->done > r->conf.skip) {
+    if (complete && r->conf.keep && r->step == RUN_CELLS) {
         r->step = RUN_SAVE;
         send_code(r, "__import__('reitos.kernel.resume', fromlist=['finish']).finish()");
     } else if (complete && r->step == RUN_SAVE && has_result(r)) {
@@ -446,10 +437,8 @@ static void end_tool_step(struct nbrun *r)
 
 static const json_t *error_output(struct nb_cell *fold)
 {
-    const json_t *outputs = nb_cell_outputs(fold), *o, *found = NULL;
-    size_t i;
-    json_array_foreach(outputs, i, o)
-    {
+    const json_t *outputs = nb_cell_outputs(fold), *found = NULL;
+    json_foreach_item(o, outputs) {
         if (!strcmp(json_get_str(o, "output_type", ""), "error"))
             found = o;
     }
@@ -591,6 +580,8 @@ static void step_ended(struct nbrun *r)
         return;
     if (r->step == RUN_TOOL)
         end_tool_step(r);
+    if (r->step == RUN_SEND_RESULT && r->failed && !r->ending)
+        r->ending = RUN_EXIT_NOT_MIRRORED;
     if (r->conf.restore && !r->ending) { /* after seeding, so that the saved generators win */
         r->step = RUN_RESTORE;
         send_code(r, STEAL(r->conf.restore));

@@ -43,7 +43,7 @@ int params_set(struct params *p, const char *name, json_t *value, struct err *e)
     autofree char *literal = nbprep_literal(owned);
     if (!literal)
         return err_set(e, ERR_INVALID, "parameter %.60s is larger than 16 MiB", name);
-    json_object_set_new(p->literals, name, json_string(literal));
+    json_set_str(p->literals, name, literal);
     return 0;
 }
 
@@ -114,7 +114,7 @@ static int add_assignment(struct params *p, const char *assignment, struct err *
                 "Use JSON, as in [\"a\", true], or -y for YAML, or -r for a string.\n",
                 name);
     if ((rc = params_set(p, name, value, e)) == 0)
-        json_object_set_new(p->literals, name, json_string(literal));
+        json_set_str(p->literals, name, literal);
     return rc;
 }
 
@@ -202,7 +202,30 @@ static void collect_targets(const char *statement, json_t *declared)
     }
 }
 
-static void warn_undeclared(const struct params *p, const json_t *notebook)
+/* Returns the parameter that an unindented line of the cell assigns, or NULL. A line such as
+ * "lr = float(lr)" uses the passed value, and does not count. */
+static const char *find_overwritten(const struct params *p, const json_t *cell)
+{
+    autofree char *source = nb_source(cell);
+    char *rest = source;
+    for (char *line; (line = strsep(&rest, "\n"));) {
+        autojson json_t *targets = json_object();
+        const char *name, *value = strchr(line, '=');
+        json_t *item;
+        if (!value || !nbprep_identifier_length(line))
+            continue;
+        collect_targets(line, targets);
+        json_object_foreach(p->values, name, item)
+        {
+            if (json_object_get(targets, name) && !strstr(value, name))
+                return name;
+        }
+    }
+    return NULL;
+}
+
+/* Warns of doubtful parameters, and refuses one that a default would overwrite. */
+static int check_declared(const struct params *p, const json_t *notebook, struct err *e)
 {
     autojson json_t *declared = json_object();
     const char *name;
@@ -220,6 +243,17 @@ static void warn_undeclared(const struct params *p, const json_t *notebook)
                 at += strcspn(at, "\r\n");
         }
     }
+    json_array_foreach(json_object_get(notebook, "cells"), i, item)
+    {
+        if (tagged || nbprep_tagged(item, "injected-parameters") ||
+            strcmp(json_get_str(item, "cell_type", ""), "code") != 0)
+            continue;
+        if ((name = find_overwritten(p, item)))
+            return err_set(e, ERR_INVALID,
+                           "cell %zu would overwrite the parameter %s; give the cell that sets the "
+                           "defaults the tag 'parameters'",
+                           i + 1, name);
+    }
     /* The first and last warnings contain papermill's text, which scripts search for. */
     if (!tagged)
         fputs("Warning: Input notebook does not contain a cell with tag 'parameters'. Tag the cell "
@@ -234,6 +268,7 @@ static void warn_undeclared(const struct params *p, const json_t *notebook)
         if (!json_object_getn(declared, name, strcspn(name, ".")))
             fprintf(stderr, "Warning: Passed unknown parameter: %s\n", name);
     }
+    return 0;
 }
 
 int params_apply(const struct params *p, json_t *notebook, struct err *e)
@@ -249,7 +284,8 @@ int params_apply(const struct params *p, json_t *notebook, struct err *e)
         return 0;
     if (bytes > NBPREP_LITERAL_MAX)
         return err_set(e, ERR_INVALID, "the parameters are larger than 16 MiB in total");
-    warn_undeclared(p, notebook);
+    if (check_declared(p, notebook, e) < 0)
+        return ERR_INVALID;
     nbprep_inject(notebook, p->literals);
     json_object_set_new(json_object_get(notebook, "metadata"), "papermill",
                         json_pack("{s:O}", "parameters", p->values));

@@ -15,12 +15,9 @@
 
 static bool requests_resources(const json_t *notebook, const json_t *start_request)
 {
-    const json_t *cell;
-    size_t i;
     if (*json_get_str(start_request, "need", ""))
         return true;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         autofree char *source = NULL;
         struct request_line line;
         if (!nbresume_cell(cell, &source))

@@ -52,10 +52,7 @@ int resume_log_replay(const char *out, json_t *notebook, struct err *e)
     if (rc < 0)
         return rc;
     const char *line = buf_str(&text);
-    json_t *cell;
-    size_t i;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (!nbresume_cell(cell, NULL) || ++number <= done)
             continue;
         const char *end = strchr(line, '\n');

@@ -63,10 +63,8 @@ bool resume_plan_only_defines(const char *source)
 /* The cells that a run counts; cell n is at index n - 1. */
 static json_t *counted_cells(const json_t *notebook)
 {
-    json_t *cells = json_array(), *cell;
-    size_t i;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_t *cells = json_array();
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (nbresume_cell(cell, NULL))
             json_array_append(cells, cell);
     }
@@ -126,14 +124,11 @@ static void backdate(const json_t *correction, const json_t *cells, json_t *old,
     assert(cell >= 1 && (size_t)cell <= json_array_size(cells));
     autofree char *source = nb_source(json_array_get(cells, (size_t)cell - 1));
     autojson json_t *before = counted_cells(old);
-    json_object_set_new(json_array_get(before, (size_t)cell - 1), "source", json_string(source));
-    size_t i;
-    json_t *v;
-    json_array_foreach(versions, i, v)
-    {
+    json_set_str(json_array_get(before, (size_t)cell - 1), "source", source);
+    json_foreach_item(v, versions) {
         if (json_get_int(v, "execution_count", 0) == cell &&
             contains(json_object_get(correction, "was"), json_object_get(v, "source")))
-            json_object_set_new(v, "source", json_string(source));
+            json_set_str(v, "source", source);
     }
 }
 
@@ -182,10 +177,7 @@ struct resume_plan resume_plan_make(const json_t *notebook, const json_t *old,
     do
         find_place(&plan, notebook, old, versions, rules);
     while (drop_unusable(&plan, rules));
-    size_t i;
-    json_t *correction;
-    json_array_foreach(plan.corrections, i, correction)
-    {
+    json_foreach_item(correction, plan.corrections) {
         if (is_applied(correction, &plan))
             continue;
         json_int_t cell = json_get_int(correction, "cell", 0);

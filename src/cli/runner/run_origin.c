@@ -13,7 +13,7 @@
 #define COMMAND_MAX 16384
 #define RECORD_MAX 32752     /* REQUEST_OFFSET in autosave/saving/status/record_file.py */
 #define DRILL "REITOS_DRILL" /* see python/reitos/script/drill/supervisor.py */
-#define NOT_REPEATED "data|mirror|apply|as-saved|dry-run|json|from|fork"
+#define NOT_REPEATED "data|mirror|apply|as-saved|dry-run|json|from|fork|kept"
 
 /* Returns false if the word is not UTF-8. */
 static bool append_word(json_t *words, const char *word)
@@ -85,9 +85,9 @@ char *run_origin_describe(const struct cli *c, const char *form, const char *att
                   describe_command(c, form), "drill", json_string(sys.env(DRILL)));
     int64_t stall_s;
     if (sys.env(RUN_SUPERVISOR_VARIABLE))
-        json_object_set_new(origin, "supervisor", json_string(sys.env(RUN_SUPERVISOR_VARIABLE)));
+        json_set_str(origin, "supervisor", sys.env(RUN_SUPERVISOR_VARIABLE));
     if (cli_given(c, "stall") && cli_number(c, "stall", 0, &stall_s, NULL) == 0)
-        json_object_set_new(origin, "stall", json_integer(stall_s));
+        json_set_int(origin, "stall", stall_s);
     return json_text(origin);
 }
 
@@ -120,8 +120,8 @@ void run_origin_record_end(const char *data, const char *lineage, const char *ke
         return;
     if (strcmp(json_get_str(record, "kernel", ""), kernel) != 0)
         return;
-    json_object_set_new(record, "state", json_string(state_after(code)));
-    json_object_set_new(record, "gpus", json_integer(0));
+    json_set_str(record, "state", state_after(code));
+    json_set_int(record, "gpus", 0);
     if (code == 0) /* a cell's error was tolerated */
         json_object_del(record, "error");
     autofree char *text = json_text(record);

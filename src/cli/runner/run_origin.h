@@ -8,6 +8,7 @@
 
 #define RUN_ORIGIN_VARIABLE "REITOS_RUN_ORIGIN"
 #define RUN_SUPERVISOR_VARIABLE "REITOS_SUPERVISOR" /* see script/supervision/supervisor.py */
+#define RUN_EXIT_NOT_MIRRORED 3                     /* a finished run's files have stayed behind */
 #define RUN_EXIT_PAUSED 75                          /* EX_TEMPFAIL */
 
 /* Returns the launcher that has started this `reitos run` as one of several tasks, or NULL. */

@@ -109,9 +109,19 @@ static struct script_footprint *start_recording(const struct cli *c, const struc
     return footprint;
 }
 
-static void serve(const struct cli *c, const struct client *client)
+/* Returns whether the client is there to be served. */
+static bool greet(const struct client *client, const struct keep *keep, int rc, const struct err *e)
 {
     char greeting[GREETING_MAX];
+    if (rc >= 0)
+        snprintf(greeting, sizeof greeting, "0 %s", keep_kernel(keep));
+    else
+        snprintf(greeting, sizeof greeting, "%d %s", rc, e->msg);
+    return send(client->control, greeting, strlen(greeting), MSG_NOSIGNAL) > 0 && rc >= 0;
+}
+
+static void serve(const struct cli *c, const struct client *client)
+{
     struct err e = {0};
     struct keep *keep = NULL;
     uv_loop_t loop;
@@ -124,14 +134,12 @@ static void serve(const struct cli *c, const struct client *client)
     int rc = keep_open(&loop, c, client->owner, &keep, &e);
     if (turn >= 0)
         close(turn);
+    struct script_footprint *footprint = rc < 0 ? NULL : start_recording(c, client);
+    if (rc >= 0 && !client->kernel && client->pid) /* Python starts while the store is loaded */
+        greet(client, keep, rc, &e);
     if (rc >= 0 && (rc = keep_serve(keep, &e)) >= 0)
         rc = keep_stand_by(keep, &e);
-    if (rc >= 0)
-        snprintf(greeting, sizeof greeting, "0 %s", keep_kernel(keep));
-    else
-        snprintf(greeting, sizeof greeting, "%d %s", rc, e.msg);
-    struct script_footprint *footprint = rc < 0 ? NULL : start_recording(c, client);
-    if (send(client->control, greeting, strlen(greeting), MSG_NOSIGNAL) > 0 && rc >= 0) {
+    if (greet(client, keep, rc, &e)) {
         uv_poll_init(&loop, &poll, client->control);
         poll.data = footprint;
         uv_poll_start(&poll, UV_READABLE, on_control);

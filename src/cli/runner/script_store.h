@@ -18,7 +18,10 @@ struct script_store {
 
 /* `run_file` is absolute, and is created if need be; the savepoints belong to it. The caller owns
  * both descriptors. ERR_BUSY if another script uses the file. While the process of an earlier run
- * still has the store, the new one stands by. */
+ * still has the store, the new one stands by.
+ *
+ * It returns before the store's index is loaded. The result of that follows on `control`, as a
+ * second greeting (await_loading() in python/reitos/script/running/store_process.py). */
 int script_store_start(const struct cli *c, const char *run_file, struct script_store *ret,
                        struct err *e) WARN_UNUSED;
 

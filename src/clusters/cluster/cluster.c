@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "cluster/cell_target.h"
@@ -111,7 +112,7 @@ static void on_overdue(void *arg)
     takeover_look(c->takeover);
 }
 
-void cluster_shim_begun(struct gw *gw)
+static void cluster_shim_begun(struct gw *gw)
 {
     if (!gw->cluster)
         return;
@@ -120,8 +121,9 @@ void cluster_shim_begun(struct gw *gw)
     node_keep_port(gw->cluster->node);
 }
 
-/* Its shim may have ended while the node is well, or only the way to it. */
-void cluster_lost(struct gw *gw)
+/* Another node's shim is not reached any more. It may have ended while the node is well, or only
+ * the way to it. */
+static void cluster_lost(struct gw *gw)
 {
     struct cluster *c = gw->cluster;
     if (!c->retry)
@@ -160,7 +162,9 @@ static void renew_seen(struct cluster *c)
     c->seen_us = now;
 }
 
-void cluster_seen(const struct kernel *k, const char *session, uint64_t seq)
+/* A page has all that its kernel has said up to `seq`. Others are told, with the next signs of
+ * life: it may connect to them next. */
+static void cluster_seen(const struct kernel *k, const char *session, uint64_t seq)
 {
     struct cluster *c = k->gw->cluster;
     if (!c)
@@ -197,7 +201,7 @@ static json_t *load(void *arg)
             continue;
         kernels++;
         if (k->destination)
-            json_object_set_new(destinations, k->destination->name, json_true());
+            json_set_bool(destinations, k->destination->name, true);
         under_replicated += k->under_replicated;
         busy += !strcmp(kernel_state(k), "busy");
         used_us = k->last_activity_us > used_us ? k->last_activity_us : used_us;
@@ -206,20 +210,20 @@ static json_t *load(void *arg)
                           (json_int_t)(busy ? 0 : (sys.wall_us() - used_us) / 1000000), "cores",
                           (json_int_t)sysconf(_SC_NPROCESSORS_ONLN), "draining", c->gw->draining,
                           "free", room_free_now(c->room), "has", room_has(c->room));
-    json_object_set_new(l, "under_replicated", json_integer(under_replicated));
+    json_set_int(l, "under_replicated", under_replicated);
     json_object_set_new(l, "migrating_to", destinations);
-    json_object_set_new(l, "instructions", json_string(cell_target_instructions()));
+    json_set_str(l, "instructions", cell_target_instructions());
     if (c->gw->conf->node_on_demand) {
-        json_object_set_new(l, "on_demand", json_true());
-        json_object_set_new(l, "gpu_idle", json_integer(room_gpu_idle_s(c->room)));
+        json_set_bool(l, "on_demand", true);
+        json_set_int(l, "gpu_idle", room_gpu_idle_s(c->room));
     }
-    json_object_set_new(l, "files", json_string(c->home ? "copied" : "shared"));
+    json_set_str(l, "files", c->home ? "copied" : "shared");
     if (home_trouble(c->home))
-        json_object_set_new(l, "files_reason", json_string(home_trouble(c->home)));
+        json_set_str(l, "files_reason", home_trouble(c->home));
     if (meta_trouble(c->gw->meta))
-        json_object_set_new(l, "metadata_reason", json_string(meta_trouble(c->gw->meta)));
+        json_set_str(l, "metadata_reason", meta_trouble(c->gw->meta));
     if (c->gw->store && store_is_full(c->gw->store))
-        json_object_set_new(l, "full", json_true());
+        json_set_bool(l, "full", true);
     renew_seen(c);
     for (size_t i = COUNTOF(c->seen); i-- > 0;) {
         if (!c->seen[i])
@@ -263,7 +267,8 @@ static void remove_folder(char *path)
     fs_root_close(&parent);
 }
 
-void cluster_leave(struct kernel *k, const struct host *to)
+/* Its journal will be that of `to`; NULL: the kernel is gone. */
+static void cluster_leave(struct kernel *k, const struct host *to)
 {
     struct cluster *c = k->gw->cluster;
     if (!c || !k->host->name)
@@ -278,7 +283,8 @@ void cluster_leave(struct kernel *k, const struct host *to)
                  "reason", strerror(errno), NULL);
 }
 
-int cluster_may_move(struct kernel *k, struct host *by)
+/* `by` says that it runs a kernel that we know from another. 0: not now; the records are asked. */
+static int cluster_may_move(struct kernel *k, struct host *by)
 {
     if (!k->gw->cluster) /* the daemon ends */
         return 0;
@@ -322,7 +328,8 @@ void cluster_fetch(struct gw *gw, const struct chunk_id *body,
         done(arg, NULL);
 }
 
-void cluster_grown(struct kernel *k)
+/* `k` is one of ours. */
+static void cluster_grown(struct kernel *k)
 {
     if (k->gw->cluster)
         node_grown(k->gw->cluster->node, k->id, k->head);
@@ -341,10 +348,7 @@ static const char *of_kernel(struct gw *gw, const char *id, size_t len)
 static const char *of_session(struct gw *gw, const char *key, const char *value, int *ret_found)
 {
     list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
-        size_t i;
-        json_t *s;
-        json_array_foreach(kernel_sessions(k), i, s)
-        {
+        json_foreach_item(s, kernel_sessions(k)) {
             const char *v = json_get_str(s, key, "");
             size_t n = strlen(v);
             if (n && !strncmp(v, value, n) && (!value[n] || value[n] == '/')) {
@@ -392,13 +396,11 @@ struct host *cluster_roomiest(const struct gw *gw, const json_t *but)
 /* {name: true} for nodes that have no free device. New reference. */
 static json_t *nodes_without_free_devices(const json_t *nodes)
 {
-    json_t *found = json_object(), *node;
-    size_t i;
-    json_array_foreach(nodes, i, node)
-    {
+    json_t *found = json_object();
+    json_foreach_item(node, nodes) {
         const json_t *capacity = json_object_get(json_object_get(node, "load"), "free");
         if (json_get_int(capacity, "devices", -1) == 0)
-            json_object_set_new(found, json_get_str(node, "name", ""), json_true());
+            json_set_bool(found, json_get_str(node, "name", ""), true);
     }
     return found;
 }
@@ -458,7 +460,7 @@ static const char *target(struct cluster *c, struct http_req *r)
         if (!strncmp(path, of_files[i], n))
             return of_session(c->gw, "path", path + n, &found);
     }
-    if (!strncmp(path, "reitos/api/nodes/", 17) && http_method(r) != HTTP_DELETE) {
+    if (text_starts_with(path, "reitos/api/nodes/") && http_method(r) != HTTP_DELETE) {
         autofree char *name = xstrndup(path + 17, strcspn(path + 17, "/"));
         const struct host *h = host_of(c, name);
         return h ? h->name : NULL;
@@ -466,7 +468,8 @@ static const char *target(struct cluster *c, struct http_req *r)
     const char *notebook = !strcmp(path, "reitos/api/versions") ? http_query(r, "notebook") : NULL;
     if (notebook) /* what is erased there is to be in no later version either */
         return of_session(c->gw, "path", notebook, &found);
-    return !strncmp(path, "api/sessions/", 13) ? of_session(c->gw, "id", path + 13, &found) : NULL;
+    return text_starts_with(path, "api/sessions/") ? of_session(c->gw, "id", path + 13, &found)
+                                                   : NULL;
 }
 
 /* ---- passing it on ---- */
@@ -738,7 +741,7 @@ static void remove_node(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route cluster_routes[] = {
     {METHOD(DELETE), "reitos/api/nodes/{}", remove_node, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/nodes", list_nodes, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };
 
 /* ---- begin and end ---- */

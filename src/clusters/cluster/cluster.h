@@ -33,22 +33,12 @@ int cluster_forward(struct gw *gw, struct http_req *r);
 /* Follows the journal of a kernel of another node, or does no more: as pages here listen to it, and
  * as this node is to go on with it when that one is lost. */
 void cluster_listen(struct kernel *k);
-/* Its journal will be that of `to`; NULL: the kernel is gone. */
-void cluster_leave(struct kernel *k, const struct host *to);
-/* `by` says that it runs a kernel that we know from another. 0: not now; the records are asked. */
-int cluster_may_move(struct kernel *k, struct host *by);
 /* As statechan_conf has them. */
 void cluster_spread(struct gw *gw, const char *kid, const struct chunk_id *body,
                     void (*done)(void *arg, const struct err *e), void *arg);
 void cluster_fetch(struct gw *gw, const struct chunk_id *body,
                    void (*done)(void *arg, const struct err *e), void *arg);
-void cluster_copy_anew(void *gw);     /* versions have other chunks than before */
-void cluster_grown(struct kernel *k); /* one of ours */
-/* A page has all that its kernel has said up to `seq`. Others are told, with the next signs of
- * life: it may connect to them next. */
-void cluster_seen(const struct kernel *k, const char *session, uint64_t seq);
-void cluster_shim_begun(struct gw *gw);
-void cluster_lost(struct gw *gw); /* another node's shim is not reached any more */
+void cluster_copy_anew(void *gw); /* versions have other chunks than before */
 /* Asks another node's gateway, as other gateways do; `body` is taken. */
 struct httpc_response;
 void cluster_ask(struct gw *gw, const char *node, const char *path, json_t *body,

@@ -2,7 +2,6 @@
  * after that, each of our kernels' last versions is copied to whoever lacks it, one kernel after
  * the other. A node whose data go with it gives away all versions that it has before it ends. */
 #include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
 #include "base/alloc.h"

@@ -1,7 +1,6 @@
 /* Routes for whoever starts nodes on demand (cli/provision/gpu_jobs.c): which cells wait for
  * resources that their node lacks, and what to show in them meanwhile. Reports for a cell that is
  * not "movable" yet also drive the check of its kernel. */
-#include <stdlib.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -82,5 +81,5 @@ static void post_demand(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route demand_routes[] = {
     {METHOD(GET), "reitos/api/demand", get_demand, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/kernels/{}/demand", post_demand, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

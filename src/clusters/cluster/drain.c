@@ -74,7 +74,7 @@ static void on_moved(void *arg, const char *kid, const struct err *e)
     if (!e || (gw->drain && !strcmp(json_get_str(gw->drain->failures, kid, ""), e->msg)))
         return; /* it is retried every second, possibly for hours */
     if (gw->drain)
-        json_object_set_new(gw->drain->failures, kid, json_string(e->msg));
+        json_set_str(gw->drain->failures, kid, e->msg);
     log_info("cannot migrate kernel yet; retrying", "kernel", kid, "reason", e->msg, NULL);
     /* Nobody asked for this drain, so nobody would notice that the job's GPUs stay allocated. */
     if (e->code == ERR_BUSY && gw->conf->node_on_demand && gw->shim && gw->cluster)
@@ -110,7 +110,7 @@ static void on_cell_described(void *arg, const struct err *e, json_t *reply)
     struct cell_target_query query = {.need = json_get_str(reply, "need", "")};
     const struct host *to = e ? NULL : cell_target_find(k, &query, &why);
     if (!to) {
-        json_object_set_new(d->obstacles, kid, json_string(e ? e->msg : why.msg));
+        json_set_str(d->obstacles, kid, e ? e->msg : why.msg);
         return;
     }
     if (*query.need)
@@ -315,5 +315,5 @@ static void get_drain(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route drain_routes[] = {
     {METHOD(GET), "reitos/api/nodes/{}/drain", get_drain, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/nodes/{}/drain", post_drain, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

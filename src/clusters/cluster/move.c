@@ -67,7 +67,7 @@ static void refused_by(struct move *m, const struct err *why)
         return;
     }
     m->refused = m->refused ? m->refused : json_object();
-    json_object_set_new(m->refused, m->to, json_true());
+    json_set_bool(m->refused, m->to, true);
     offer(m, why);
 }
 
@@ -376,5 +376,5 @@ static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route move_routes[] = {
     {METHOD(POST), "reitos/api/kernels/{}/move", post_move, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/kernels/{}/take", post_take, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

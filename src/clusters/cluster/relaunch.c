@@ -69,6 +69,6 @@ json_t *relaunch_request(const json_t *model, bool is_server)
     json_t *request = json_deep_copy(relaunch);
     json_object_set(request, "relaunch", relaunch);
     json_object_set(request, "annotation", json_object_get(model, "annotation"));
-    json_object_set_new(request, "own", json_boolean(is_server));
+    json_set_bool(request, "own", is_server);
     return request;
 }

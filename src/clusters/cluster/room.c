@@ -69,7 +69,7 @@ static void on_moved(void *arg, const char *kid, const struct err *e)
     if (e)
         log_info("cannot migrate kernel", "kernel", kid, "reason", e->msg, NULL);
     if (r && e)
-        json_object_set_new(json_object_get(r->attempts, kid), "error", json_string(e->msg));
+        json_set_str(json_object_get(r->attempts, kid), "error", e->msg);
     else if (r)
         json_object_del(r->attempts, kid);
 }
@@ -178,10 +178,9 @@ static void consider(const struct gw *gw, struct kernel *k, const char *text, in
 static void on_time(void *arg)
 {
     struct room *r = arg;
-    size_t i, lacking = 0;
-    json_t *cell;
+    size_t lacking = 0;
     autojson json_t *nodes = node_list(cluster_node(r->gw));
-    json_array_foreach(r->waits, i, cell)
+    json_foreach_item(cell, r->waits)
         consider(r->gw, kernels_find(r->gw, json_get_str(cell, "kernel", "")),
                  json_get_str(cell, "need", ""), 0, nodes);
     list_foreach_entry(struct kernel, k, kernels_list(r->gw), link) {

@@ -86,7 +86,7 @@ static void reply(struct proxy *p, const json_t *request, json_t *result, const 
     if (e)
         result = json_pack("{s:{s:s,s:o*}}", "error", "code", err_name(e->code), "message",
                            json_string(e->msg));
-    json_object_set_new(result, "re", json_integer(json_get_int(request, "id", 0)));
+    json_set_int(result, "re", json_get_int(request, "id", 0));
     put(p, result);
 }
 
@@ -96,7 +96,7 @@ static json_t *describe(const struct kernel *k)
     json_t *model = json_copy(k->model);
     autofree char *journal = kernel_journal_dir(k);
     json_object_del(model, "relaunch");
-    json_object_set_new(model, "journal", json_string(journal));
+    json_set_str(model, "journal", journal);
     return model;
 }
 

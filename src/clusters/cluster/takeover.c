@@ -287,9 +287,7 @@ static void on_look(void *arg)
     if (t->gw->ending) /* its kernels end, and it takes none */
         return;
     check_alone(t, now);
-    list_foreach(it, kernels_list(t->gw))
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, kernels_list(t->gw), link) {
         if (!k->lost_us)
             continue;
         left = 1;

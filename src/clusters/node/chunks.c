@@ -6,7 +6,6 @@
  * error]} when the other has fetched from us what it lacked
  */
 #include <stdbool.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -163,8 +162,9 @@ static void on_got(struct fetch *f)
     store(f);
 }
 
-void chunks_fetch(struct peer *p, const struct chunk_id *root, int copy, node_fetched_cb cb,
-                  void *arg)
+/* `copy`: nobody waits for it, and it heeds conf.copy_rate. */
+static void chunks_fetch(struct peer *p, const struct chunk_id *root, int copy, node_fetched_cb cb,
+                         void *arg)
 {
     struct fetch *f = xcalloc(1, sizeof *f);
     *f = (struct fetch){

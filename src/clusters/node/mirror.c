@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "journal/journal.h"
 #include "node/node_own.h"
@@ -90,8 +91,8 @@ static int on_wish(void *arg, char *text, struct err *e)
     struct follower *f = arg;
     static const char letters[] =
         "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz-_";
-    int follow = !strncmp(text, "follow ", 7);
-    if (!follow && strncmp(text, "leave ", 6) != 0)
+    int follow = text_starts_with(text, "follow ");
+    if (!follow && !text_starts_with(text, "leave "))
         return err_set(e, ERR_PROTOCOL, "unknown journal replication request");
     char *kid = text + (follow ? 7 : 6), *rest = kid + strspn(kid, letters);
     uint64_t from = strtoull(rest, NULL, 10);

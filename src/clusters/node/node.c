@@ -152,9 +152,7 @@ static struct timeouts peer_timeouts(const struct peer *p)
 
 struct timeouts node_fencing_timeouts(const struct node *n)
 {
-    list_foreach(it, (struct list *)&n->peers)
-    {
-        const struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(const struct peer, p, (struct list *)&n->peers, link) {
         if (p->load && !advertised_timeout_ms(p)) /* it ignores our timeout */
             return timeouts_derive(HEARTBEAT_TIMEOUT_MIN_MS);
     }
@@ -543,9 +541,7 @@ static void on_members(void *arg, int all, const struct meta_kv *kv, size_t n)
         return;
     if (!is_listed(node_name(own), kv, n)) /* for example, after etcd was restored from a backup */
         announce(own);
-    list_foreach(it, &own->peers)
-    {
-        struct peer *p = container_of(it, struct peer, link);
+    list_foreach_entry(struct peer, p, &own->peers, link) {
         if (!is_listed(p->name, kv, n))
             drop_peer(p, "it has left the cluster");
     }
@@ -601,7 +597,7 @@ json_t *node_list(const struct node *n)
                               "up", p->up, "load", p->load, "version", p->version, "zone", p->zone);
         autofree char *fault = fault_of(p);
         if (fault)
-            json_object_set_new(o, "reason", json_string(fault));
+            json_set_str(o, "reason", fault);
         json_array_append_new(list, o);
     }
     return list;
@@ -635,9 +631,9 @@ static json_t *own_load(const struct node *n)
     list_foreach_entry(const struct peer, p, &n->peers, link)
         if (!p->up)
             json_array_append_new(down, json_string(p->name));
-    json_object_set_new(load, "heartbeat_timeout", json_integer(n->conf.heartbeat_timeout_ms));
+    json_set_int(load, "heartbeat_timeout", n->conf.heartbeat_timeout_ms);
     json_object_set_new(load, "down", down);
-    json_object_set_new(load, "time", json_integer((json_int_t)sys.wall_us()));
+    json_set_int(load, "time", (json_int_t)sys.wall_us());
     return load;
 }
 

@@ -72,9 +72,6 @@ int node_lines(struct buf *in, int (*line)(void *arg, char *text, struct err *e)
 /* chunks.c */
 typedef void (*node_fetched_cb)(void *arg, const struct err *e, struct pull *pull); /* is taken */
 int chunks_serve(struct node *n, struct link *l, struct buf *in, struct err *e) WARN_UNUSED;
-/* `copy`: nobody waits for it, and it heeds conf.copy_rate. */
-void chunks_fetch(struct peer *p, const struct chunk_id *root, int copy, node_fetched_cb cb,
-                  void *arg);
 void chunks_dial(struct peer *p);
 void chunks_peer_down(struct peer *p);
 void chunks_close(struct node *n);

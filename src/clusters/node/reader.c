@@ -1,6 +1,5 @@
 /* Reads single chunks from other nodes, for a thread that may block. It speaks the protocol of
  * chunks.c through a peer's local endpoint, which the loop closes when that peer goes down. */
-#include <errno.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>

@@ -22,8 +22,6 @@ struct splice {
     int closed;
 };
 
-static void on_read(uv_stream_t *st, ssize_t n, const uv_buf_t *b);
-
 static void on_pipe_closed(uv_handle_t *h)
 {
     struct splice *s = h->data;

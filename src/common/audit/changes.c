@@ -234,6 +234,7 @@ static bool observe(struct call *call, int kind, const char *path)
         return true;
     if (kind != AUDIT_CREATED && is_refused(call, path))
         return refuse(call, kind, path, &was);
+    audit_before_change();
     if (S_ISLNK(was.st_mode)) /* its text is all that there is to keep */
         syscall(SYS_readlinkat, AT_FDCWD, path, kept, sizeof kept - 1);
     struct endangered file = {call->folder, &call->header, path, &was, (enum audit_kind)kind};

@@ -17,7 +17,7 @@
 #define AUDIT_PATH_MAX 1024 /* less than PATH_MAX, because the caller's stack may be small */
 #define KEPT_SUFFIX ".after-savepoint"
 
-/* journal.py packs this layout. Times are those of files, in nanoseconds. */
+/* journal.py and library_guard.py pack this layout. Times are those of files, in nanoseconds. */
 struct journal_header {
     int64_t read_bytes, reader_pid;
     int64_t period_ns; /* when the present settings began; a file is copied once in a period */

@@ -39,6 +39,7 @@ struct log {
 
 static struct log *shared;
 static void (*guard_function)(void);
+static _Atomic bool guards_files;
 static _Atomic pid_t guarded_pid; /* stored last */
 static THREAD_LOCAL int thread_paused;
 static THREAD_LOCAL uint64_t thread_tag;
@@ -53,9 +54,10 @@ bool audit_is_active(void)
     return shared && !thread_paused;
 }
 
-void reitos_audit_guard(void (*guard)(void))
+void reitos_audit_guard(void (*guard)(void), int with_files)
 {
     guard_function = guard;
+    guards_files = with_files;
     guarded_pid = getpid();
 }
 
@@ -65,6 +67,12 @@ void audit_before_irreversible(void)
         return;
     alarm(GUARD_START_S);
     guard_function();
+}
+
+void audit_before_change(void)
+{
+    if (guards_files)
+        audit_before_irreversible();
 }
 
 /* A data loader opens the same files in every epoch. An evicted slot only costs a duplicate. */

@@ -48,13 +48,16 @@ bool audit_is_paused(void); /* in the calling thread; see reitos_audit_pause() *
 const char *audit_find_variable(char *const *env, const char *name);
 /* Calls the guard, if this very process has set one. It is then not safe in a signal handler. */
 void audit_before_irreversible(void);
+/* The same, before a change to a file, if the guard has asked for all of those. */
+void audit_before_change(void);
 
 /* The functions below are called through ctypes. */
 
 /* Has `guard` called, in the acting thread, before each connection, datagram, program, and change
  * to a file that cannot be kept. It may end the process, and must first cancel a pending alarm():
- * that ends a process whose guard waits for the GIL for ever. Forks do not inherit the guard. */
-AUDIT_EXPORT void reitos_audit_guard(void (*guard)(void));
+ * that ends a process whose guard waits for the GIL for ever. Forks do not inherit the guard.
+ * If `with_files` is not 0, it also precedes the changes to files that can be kept. */
+AUDIT_EXPORT void reitos_audit_guard(void (*guard)(void), int with_files);
 /* Maps the log at `path`. Returns 0 or an errno value. Call once, before recording starts. */
 AUDIT_EXPORT int reitos_audit_attach(const char *path);
 /* The address of the first event, or NULL without a log. */

@@ -115,6 +115,8 @@ HOOK_AROUND(int, bind, (int s, const void *a, socklen_t n), (s, a, n), (void)0,
             record_datagram_port(s, result));
 HOOK(ssize_t, sendto, (int s, const void *b, size_t l, int f, const void *a, socklen_t n),
      (s, b, l, f, a, n), record_address(AUDIT_CONNECT, -1, a, n));
+HOOK(ssize_t, sendmsg, (int s, const struct msghdr *m, int f), (s, m, f),
+     record_address(AUDIT_CONNECT, -1, m ? m->msg_name : NULL, m ? m->msg_namelen : 0));
 HOOK_AROUND(int, listen, (int s, int n), (s, n), (void)0, record_listener(s, result));
 HOOK(int, getaddrinfo, (const char *h, const char *s, const void *i, void *r), (h, s, i, r),
      audit_record_text(AUDIT_RESOLVE, h, -1));

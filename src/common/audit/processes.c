@@ -106,7 +106,10 @@ bool children_want_library(struct child_program program, struct child_environmen
     audit_record_path(AUDIT_EXECUTE, AT_FDCWD, path);
     if (!can_load || !child_environment_find(e->given, AUDIT_ENV_LOG))
         audit_record_text(AUDIT_UNTRACEABLE, path, -1);
-    if (!can_load || starts_remotely(path))
+    /* An empty variable marks our own helpers, whose writes are not the run's. */
+    bool is_exempt = child_environment_find(e->given, AUDIT_ENV_WRITES) &&
+                     !*child_environment_value(e->given, AUDIT_ENV_WRITES);
+    if (!is_exempt && (!can_load || starts_remotely(path)))
         audit_note_unobserved(path);
     e->offered = offer_journal();
     return can_load;

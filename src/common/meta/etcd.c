@@ -267,12 +267,9 @@ static int add_kv(struct op *op, const json_t *from)
 
 static void take_records(struct op *op, const json_t *answer)
 {
-    size_t i;
-    json_t *kv;
     int rc = 0;
     op->at = op->at ? op->at : etcd_number(json_object_get(answer, "header"), "revision");
-    json_array_foreach(json_object_get(answer, "kvs"), i, kv)
-    {
+    json_foreach_item(kv, json_object_get(answer, "kvs")) {
         if (rc == 0)
             rc = add_kv(op, kv);
     }
@@ -453,9 +450,9 @@ static json_t *range_request(const struct op *op)
     }
     if (op->prefix)
         json_object_set_new(q, "range_end", etcd_end(op->m, op->key));
-    json_object_set_new(q, "limit", json_integer(PAGE));
+    json_set_int(q, "limit", PAGE);
     if (op->at)
-        json_object_set_new(q, "revision", json_integer((json_int_t)op->at));
+        json_set_int(q, "revision", (json_int_t)op->at);
     return q;
 }
 
@@ -589,9 +586,9 @@ static void etcd_close(struct meta *meta)
 static int take_option(struct etcd *m, char *text, struct err *e)
 {
     static const char *const names[] = {"ca=", "cert=", "key="};
-    if (!strncmp(text, "password-file=", 14))
+    if (text_starts_with(text, "password-file="))
         return etcd_read_password(text + 14, &m->login.password, e);
-    if (!strncmp(text, "user=", 5)) {
+    if (text_starts_with(text, "user=")) {
         json_decref(m->login.user);
         m->login.user = json_string(text + 5);
         return 0;

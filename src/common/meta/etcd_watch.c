@@ -78,11 +78,9 @@ static void list(struct watch *w)
 
 static void take_events(struct watch *w, const json_t *events)
 {
-    size_t i, n = 0;
-    json_t *event;
+    size_t n = 0;
     struct meta_kv *kv = xcalloc(json_array_size(events) + 1, sizeof *kv);
-    json_array_foreach(events, i, event)
-    {
+    json_foreach_item(event, events) {
         int deleted = !strcmp(json_get_str(event, "type", "PUT"), "DELETE");
         if (etcd_kv(w->m, json_object_get(event, "kv"), deleted, &kv[n]) == 0)
             n++;

@@ -2,15 +2,16 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "meta/meta_own.h"
 
 int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e)
 {
-    if (!strncmp(url, "sqlite:", 7) && url[7])
+    if (text_starts_with(url, "sqlite:") && url[7])
         return sqlite_open(loop, url + 7, ret, e);
-    if (!strncmp(url, "etcd://", 7))
+    if (text_starts_with(url, "etcd://"))
         return etcd_open(loop, url + 7, ret, e);
-    if (!strncmp(url, "node://", 7))
+    if (text_starts_with(url, "node://"))
         return meta_remote_open(loop, url + 7, ret, e);
     return err_set(e, ERR_CONFIG,
                    "metadata store: %s is neither sqlite:PATH nor etcd://HOST:PORT,...", url);

@@ -71,11 +71,8 @@ void proc_attributes_from_json(const json_t *json, struct proc_attributes *ret)
         ret->nice = (int)nice;
 
     cpu_set_t set;
-    const json_t *item;
-    size_t i;
     CPU_ZERO(&set);
-    json_array_foreach(json_object_get(json, "cores"), i, item)
-    {
+    json_foreach_item(item, json_object_get(json, "cores")) {
         json_int_t core = json_integer_value(item);
         if (json_is_integer(item) && core >= 0 && core < CPU_SETSIZE)
             CPU_SET((size_t)core, &set);

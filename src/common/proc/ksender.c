@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/process/proc.h"
 
 #define NAME "reitos-sender" /* as in reitos_state/sender.c */
@@ -42,10 +43,10 @@ int64_t ksender_staging_kib(pid_t pid)
     if (!smaps)
         return 0;
     while (fgets(line, sizeof line, smaps)) {
-        if (!strncmp(line, "Rss:", 4))
+        if (text_starts_with(line, "Rss:"))
             kib = strtoll(line + 4, NULL, 10);
         is_area |= strstr(line, " /memfd:reitos-staging ") != NULL;
-        if (strncmp(line, "VmFlags:", 8) != 0)
+        if (!text_starts_with(line, "VmFlags:"))
             continue;
         if (is_area || (strstr(line, " dc") && strstr(line, " wf")))
             total += kib;

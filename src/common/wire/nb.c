@@ -3,18 +3,16 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "wire/notice.h"
 
 /* A list of strings as one string; NULL when it is anything else. New reference. */
 static json_t *joined(const json_t *list)
 {
     autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-    size_t i;
-    const json_t *item;
     if (!json_is_array(list))
         return NULL;
-    json_array_foreach(list, i, item)
-    {
+    json_foreach_item(item, list) {
         if (!json_is_string(item) ||
             buf_append(&b, json_string_value(item), json_string_length(item)) < 0)
             return NULL;
@@ -66,12 +64,12 @@ int nb_is_json_mime(const char *mime)
 {
     size_t n = strlen(mime);
     return strcmp(mime, "application/json") == 0 ||
-           (strncmp(mime, "application/", 12) == 0 && n >= 5 && strcmp(mime + n - 5, "+json") == 0);
+           (text_starts_with(mime, "application/") && n >= 5 && strcmp(mime + n - 5, "+json") == 0);
 }
 
 static int is_split_mime(const char *mime)
 {
-    return strncmp(mime, "text/", 5) == 0 || strcmp(mime, "application/javascript") == 0 ||
+    return text_starts_with(mime, "text/") || strcmp(mime, "application/javascript") == 0 ||
            strcmp(mime, "image/svg+xml") == 0;
 }
 
@@ -111,9 +109,8 @@ static void convert_output(json_t *output, int splitting)
 
 static void convert_outputs(json_t *outputs, int splitting)
 {
-    size_t i;
-    json_t *output;
-    json_array_foreach(outputs, i, output) convert_output(output, splitting);
+    json_foreach_item(output, outputs)
+        convert_output(output, splitting);
 }
 
 static void convert_cell(json_t *cell, int splitting)
@@ -130,9 +127,9 @@ static void convert_cell(json_t *cell, int splitting)
 
 static void convert_notebook(json_t *notebook, int splitting)
 {
-    size_t i;
-    json_t *cell, *metadata = json_object_get(notebook, "metadata");
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell) convert_cell(cell, splitting);
+    json_t *metadata = json_object_get(notebook, "metadata");
+    json_foreach_item(cell, json_object_get(notebook, "cells"))
+        convert_cell(cell, splitting);
     json_object_del(metadata, "orig_nbformat");
     json_object_del(metadata, "orig_nbformat_minor");
     json_object_del(metadata, "signature");
@@ -227,10 +224,7 @@ int nb_check_structure(const json_t *notebook, struct err *e)
 
 static json_t *find_code_cell(const json_t *notebook, const char *id)
 {
-    size_t i;
-    json_t *cell;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (strcmp(json_get_str(cell, "id", ""), id) == 0 &&
             strcmp(json_get_str(cell, "cell_type", ""), "code") == 0)
             return cell;
@@ -262,7 +256,7 @@ int nb_set_outputs(json_t *notebook, const char *cell_id, json_t *outputs, int e
         changed = 1;
     }
     if (execution_count > 0 && json_get_int(cell, "execution_count", 0) != execution_count) {
-        json_object_set_new(cell, "execution_count", json_integer(execution_count));
+        json_set_int(cell, "execution_count", execution_count);
         changed = 1;
     }
     return changed;

@@ -28,10 +28,7 @@ struct nb_cell *nb_cell_new(void)
 struct nb_cell *nb_cell_from(const json_t *outputs)
 {
     struct nb_cell *c = nb_cell_new();
-    size_t i;
-    const json_t *output;
-    json_array_foreach(outputs, i, output)
-    {
+    json_foreach_item(output, outputs) {
         json_array_append_new(c->outputs, json_deep_copy(output));
         json_array_append_new(c->displays, json_null());
     }
@@ -113,12 +110,9 @@ static json_t *object_or_empty(const json_t *o, const char *key)
 
 static int is_text(const json_t *v)
 {
-    size_t i;
-    const json_t *item;
     if (json_is_string(v))
         return !json_number_text(v);
-    json_array_foreach(v, i, item)
-    {
+    json_foreach_item(item, v) {
         if (!json_is_string(item) || json_number_text(item))
             return 0;
     }
@@ -137,7 +131,7 @@ static json_t *bundle(const json_t *shown)
             json_object_set(data, mime, v);
         } else {
             autofree char *text = json_text(v);
-            json_object_set_new(data, mime, json_string(text));
+            json_set_str(data, mime, text);
         }
     }
     return data;
@@ -160,10 +154,7 @@ static int feed_display(struct nb_cell *c, const json_t *content, int result)
 static json_t *lines_of(const json_t *traceback)
 {
     json_t *lines = json_array();
-    size_t i;
-    json_t *line;
-    json_array_foreach(traceback, i, line)
-    {
+    json_foreach_item(line, traceback) {
         if (json_is_string(line) && !json_number_text(line))
             json_array_append(lines, line);
     }

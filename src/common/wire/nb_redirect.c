@@ -19,7 +19,7 @@ static void on_comm(json_t **widgets, struct jmsg *m)
         *widgets = json_object();
     json_object_del(*widgets, id);
     if (*request && json_object_size(*widgets) < WIDGETS_MAX)
-        json_object_set_new(*widgets, id, json_string(request));
+        json_set_str(*widgets, id, request);
 }
 
 bool nb_is_redirected(json_t **widgets, struct jmsg *m)

@@ -81,11 +81,11 @@ static void upgrade_output(json_t *out)
         rename_key(out, "prompt_number", "execution_count");
         want(out, "execution_count", json_null());
         bundle(out);
-        json_object_set_new(out, "output_type", json_string("execute_result"));
+        json_set_str(out, "output_type", "execute_result");
     } else if (!strcmp(type, "display_data")) {
         bundle(out);
     } else if (!strcmp(type, "pyerr")) {
-        json_object_set_new(out, "output_type", json_string("error"));
+        json_set_str(out, "output_type", "error");
     } else if (!strcmp(type, "stream")) {
         rename_key(out, "stream", "name");
         want(out, "name", json_string("stdout"));
@@ -94,8 +94,6 @@ static void upgrade_output(json_t *out)
 
 static void upgrade_code(json_t *cell)
 {
-    size_t i;
-    json_t *out;
     rename_key(cell, "input", "source");
     rename_key(cell, "prompt_number", "execution_count");
     json_object_del(cell, "language");
@@ -105,7 +103,8 @@ static void upgrade_code(json_t *cell)
     json_object_del(cell, "collapsed");
     want(cell, "execution_count", json_null());
     want(cell, "outputs", json_array());
-    json_array_foreach(json_object_get(cell, "outputs"), i, out) upgrade_output(out);
+    json_foreach_item(out, json_object_get(cell, "outputs"))
+        upgrade_output(out);
 }
 
 /* Headings are Markdown now: one line, "#" as often as the level says. */
@@ -118,8 +117,8 @@ static void upgrade_heading(json_t *cell)
         if (*p == '\n')
             *p = ' ';
     autofree char *line = xasprintf("%.*s %s", marks, "######", text);
-    json_object_set_new(cell, "source", json_string(line));
-    json_object_set_new(cell, "cell_type", json_string("markdown"));
+    json_set_str(cell, "source", line);
+    json_set_str(cell, "cell_type", "markdown");
     json_object_del(cell, "level");
 }
 
@@ -134,7 +133,7 @@ static void upgrade_cell(json_t *cell)
     else if (!strcmp(type, "heading"))
         upgrade_heading(cell);
     else if (!strcmp(type, "html"))
-        json_object_set_new(cell, "cell_type", json_string("markdown"));
+        json_set_str(cell, "cell_type", "markdown");
     want(cell, "source", json_string(""));
 }
 
@@ -144,12 +143,9 @@ int nb_upgrade(json_t *notebook)
     json_t *sheets = json_object_get(notebook, "worksheets");
     if (version < 2 || version > 3 || !json_is_array(sheets))
         return 0;
-    json_t *cells = json_array(), *sheet, *cell;
-    size_t i, k;
-    json_array_foreach(sheets, i, sheet)
-    {
-        json_array_foreach(json_object_get(sheet, "cells"), k, cell)
-        {
+    json_t *cells = json_array();
+    json_foreach_item(sheet, sheets) {
+        json_foreach_item(cell, json_object_get(sheet, "cells")) {
             if (!json_is_object(cell))
                 continue;
             upgrade_cell(cell);
@@ -161,10 +157,10 @@ int nb_upgrade(json_t *notebook)
     want(notebook, "metadata", json_object());
     json_t *metadata = json_object_get(notebook, "metadata");
     json_object_del(metadata, "name");
-    json_object_set_new(metadata, "orig_nbformat", json_integer(version));
+    json_set_int(metadata, "orig_nbformat", version);
     json_object_del(notebook, "orig_nbformat");
     json_object_del(notebook, "orig_nbformat_minor");
-    json_object_set_new(notebook, "nbformat", json_integer(4));
-    json_object_set_new(notebook, "nbformat_minor", json_integer(4));
+    json_set_int(notebook, "nbformat", 4);
+    json_set_int(notebook, "nbformat_minor", 4);
     return 1;
 }

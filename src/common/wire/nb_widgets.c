@@ -119,7 +119,7 @@ static void put_model(json_t *models, const char *id, const json_t *model)
         return; /* nothing that a page could show */
     json_t *out = json_object();
     for (size_t i = 0; i < COUNTOF(names); i++)
-        json_object_set_new(out, names[i][0], json_string(json_get_str(state, names[i][1], "")));
+        json_set_str(out, names[i][0], json_get_str(state, names[i][1], ""));
     json_object_set_new(out, "state", json_deep_copy(state));
     if (json_array_size(buffers))
         json_object_set_new(out, "buffers", json_deep_copy(buffers));

@@ -65,7 +65,7 @@ json_t *notice_with_code(const char *code, json_t *content)
         return NULL;
     json_t *data = json_object_get(content, "data");
     const char *attributes = strchr(json_get_str(data, "text/html", ""), ' ');
-    json_object_set_new(marker_of(content), "code", json_string(code));
+    json_set_str(marker_of(content), "code", code);
     json_object_set_new(marker_of(content), "fields", json_object());
     if (attributes)
         json_object_set_new(data, "text/html",
@@ -79,7 +79,7 @@ json_t *notice_with_field(const char *name, const char *value, json_t *content)
         return NULL;
     json_t *fields = json_object_get(marker_of(content), "fields");
     assert(fields); /* notice_with_code() comes first */
-    json_object_set_new(fields, name, json_string(value));
+    json_set_str(fields, name, value);
     return content;
 }
 

@@ -63,7 +63,7 @@ static size_t width(const char *s, size_t n)
 
 static int set_text(struct fold_record *r, json_t *content, const char *text)
 {
-    json_object_set_new(content, "text", json_string(text));
+    json_set_str(content, "text", text);
     autofree char *s = json_text(content);
     struct slice parts[JPART_BUFFERS];
     memcpy(parts, r->m->parts, sizeof parts);
@@ -142,12 +142,10 @@ static json_t *updated_keys(const json_t *content)
         return NULL; /* it decides where the following output is shown; see wire/nb_redirect.h */
     json_t *keys = json_object();
     const char *key;
-    json_t *v, *path;
+    json_t *v;
     json_object_foreach((json_t *)(uintptr_t)state, key, v)
         json_object_set_new(keys, key, json_null());
-    size_t i;
-    json_array_foreach(json_object_get(data, "buffer_paths"), i, path)
-    {
+    json_foreach_item(path, json_object_get(data, "buffer_paths")) {
         const char *first = json_string_value(json_array_get(path, 0));
         if (first)
             json_object_set_new(keys, first, json_null());
@@ -206,7 +204,7 @@ static void fold_display(struct pass *p, size_t i)
         return;
     if (last)
         drop(p, (size_t)json_integer_value(last));
-    json_object_set_new(p->displays, id, json_integer((json_int_t)i));
+    json_set_int(p->displays, id, (json_int_t)i);
 }
 
 /* Messages of one request carry the same parent header byte for byte, so that its text serves as

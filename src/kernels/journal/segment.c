@@ -12,6 +12,7 @@
 #include "base/alloc.h"
 #include "base/bytes.h"
 #include "base/crypto.h"
+#include "base/formats/number.h"
 
 #define HEAD_BYTES 28 /* before the table of lengths */
 #define CRC_FROM 8    /* length and checksum are not covered */
@@ -42,7 +43,7 @@ static uint64_t parse_name(const char *name)
 static int compare(const void *a, const void *b)
 {
     uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
-    return x < y ? -1 : x > y;
+    return COMPARE(x, y);
 }
 
 int segment_list(int dirfd, uint64_t **ret, size_t *ret_n, struct err *e)

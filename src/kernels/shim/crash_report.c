@@ -21,6 +21,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/formats/utf8.h"
 #include "base/messages.h"
 
@@ -42,16 +43,11 @@ struct stack {
 
 /* ---- reading ---- */
 
-static bool starts_with(const char *text, const char *prefix)
-{
-    return strncmp(text, prefix, strlen(prefix)) == 0;
-}
-
 /* Adds the frame that `line` describes, if any. The frame points into `line`, which is changed. */
 static void add_frame(struct stack *stack, char *line)
 {
     static const char prefix[] = "  File \"";
-    if (stack->count == FRAMES_MAX || !starts_with(line, prefix))
+    if (stack->count == FRAMES_MAX || !text_starts_with(line, prefix))
         return;
     char *file = line + strlen(prefix);
     char *file_end = strstr(file, LINE_MARK);
@@ -70,12 +66,12 @@ static void read_stacks(char *dump, struct stack *crashed, struct stack *waiting
 {
     struct stack *current = NULL;
     for (char *line; (line = strsep(&dump, "\n"));) {
-        if (starts_with(line, "Fatal Python error")) {
+        if (text_starts_with(line, "Fatal Python error")) {
             current = NULL; /* a second one is a consequence of the first */
-        } else if (starts_with(line, "Current thread ") || starts_with(line, "Stack (")) {
+        } else if (text_starts_with(line, "Current thread ") || text_starts_with(line, "Stack (")) {
             waiting->count = 0;
             current = crashed->count ? NULL : crashed;
-        } else if (starts_with(line, "Thread ")) {
+        } else if (text_starts_with(line, "Thread ")) {
             waiting->count = 0;
             current = waiting;
         } else if (current) {

@@ -28,12 +28,12 @@ json_t *kenv_make(const json_t *add, const char *hash_seed, const char *id)
     json_t *env = json_object();
     for (char **p = environ; p && *p; p++) {
         const char *eq = strchr(*p, '=');
-        if (!eq || eq == *p || strncmp(*p, "REITOS_TOKEN=", 13) == 0 ||
-            strncmp(*p, "REITOS_CARBON_TOKEN=", 20) == 0)
+        if (!eq || eq == *p || text_starts_with(*p, "REITOS_TOKEN=") ||
+            text_starts_with(*p, "REITOS_CARBON_TOKEN="))
             continue;
         autofree char *name = xstrndup(*p, (size_t)(eq - *p));
         /* A value that is not UTF-8 cannot be carried and is left out. */
-        IGNORE_RESULT(json_object_set_new(env, name, json_string(eq + 1)));
+        IGNORE_RESULT(json_set_str(env, name, eq + 1));
     }
     const char *name;
     json_t *value;
@@ -42,13 +42,13 @@ json_t *kenv_make(const json_t *add, const char *hash_seed, const char *id)
         json_object_set(env, name, value);
     json_object_del(env, "REITOS_WRITES"); /* the journal of a run that has started the client */
     if (has_hash_seed(env)) {
-        json_object_set_new(env, SEED_GIVEN, json_string("1"));
+        json_set_str(env, SEED_GIVEN, "1");
     } else {
-        json_object_set_new(env, "PYTHONHASHSEED", json_string(hash_seed));
+        json_set_str(env, "PYTHONHASHSEED", hash_seed);
         json_object_del(env, SEED_GIVEN);
     }
     if (id)
-        json_object_set_new(env, KPROC_MARK, json_string(id));
+        json_set_str(env, KPROC_MARK, id);
     return env;
 }
 
@@ -64,7 +64,7 @@ void kenv_drop_inherited(json_t *env, const json_t *add)
             json_object_del(env, name);
     }
     if (has_hash_seed(add))
-        json_object_set_new(env, SEED_GIVEN, json_string("1"));
+        json_set_str(env, SEED_GIVEN, "1");
 }
 
 char **kenv_array(const json_t *env)

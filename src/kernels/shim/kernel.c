@@ -1,6 +1,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "shim/kenv.h"
 #include "shim/kernel_own.h"
@@ -56,8 +57,8 @@ uint64_t kernel_journal_bytes(const struct kernel *k)
 int kernel_keeps_state(const struct kernel *k)
 {
     const json_t *features = json_object_get(k->info, "supported_features");
-    for (size_t i = 0; i < json_array_size(features); i++) {
-        const char *s = json_string_value(json_array_get(features, i));
+    json_foreach_item(feature, features) {
+        const char *s = json_string_value(feature);
         if (s && strcmp(s, KERNEL_STATE_FEATURE) == 0)
             return 1;
     }
@@ -71,7 +72,7 @@ int64_t kernel_epoch(const struct kernel *k)
 
 bool kernel_is_pod(const char *node)
 {
-    return !strncmp(node, "pod-", strlen("pod-")); /* as in cli/provision/kubernetes_provider.c */
+    return text_starts_with(node, "pod-"); /* as in cli/provision/kubernetes_provider.c */
 }
 
 /* When the shim has ended, and nobody wanted the kernel to: its next request has a new process. */
@@ -128,9 +129,7 @@ void kernel_wait(struct kernel *k, enum kernel_event what, kernel_cb cb, void *a
 
 void kernel_tell(struct kernel *k, enum kernel_event what, const struct err *e)
 {
-    list_foreach(it, &k->waiters)
-    {
-        struct waiter *w = container_of(it, struct waiter, link);
+    list_foreach_entry(struct waiter, w, &k->waiters, link) {
         if (w->what != what)
             continue;
         list_remove(&w->link);

@@ -32,7 +32,8 @@ struct kernel_host {
     int64_t sleep_s;      /* the process of a kernel idle for so long is dropped; 0: never */
     int64_t reclaim_s;    /* a kernel idle for so long releases memory; 0: never */
     bool auto_continue;   /* the option; see base/config/auto_continue.h */
-    char *notify_command; /* NULL until a client has set these three */
+    bool has_peers;       /* they may resume its kernels, unlike the jobs of an on-demand server */
+    char *notify_command; /* NULL until a client has set these options */
     int64_t notify_after_s;
     struct zygotes *zygotes;
     struct lend *lend;

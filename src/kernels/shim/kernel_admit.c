@@ -227,13 +227,13 @@ void kernel_admit_describe(const struct kernel *k, json_t *model)
     char lacks[NEED_TEXT_MAX] = "";
     if (admission_lacks(k->admission))
         need_text(admission_lacks(k->admission), lacks);
-    json_object_set_new(model, "lacks", json_string(lacks));
-    json_object_set_new(model, "lacks_cell", json_string(admission_lacking_cell(k->admission)));
+    json_set_str(model, "lacks", lacks);
+    json_set_str(model, "lacks_cell", admission_lacking_cell(k->admission));
     json_int_t job = 0;
     if (*lacks)
         job = suspended_job(execq_next_cell(k->queue));
-    json_object_set_new(model, "lacks_job", json_integer(job));
-    json_object_set_new(model, "seeks_gpu", json_boolean(admission_seeks_gpu(k->admission)));
+    json_set_int(model, "lacks_job", job);
+    json_set_bool(model, "seeks_gpu", admission_seeks_gpu(k->admission));
 }
 
 void kernel_admit_init(struct kernel *k)

@@ -267,8 +267,8 @@ void kernel_continue_import(struct kernel *k, const json_t *progress, double los
     count_crash(c);
     c->lost_s = lost_s;
     autojson json_t *ids = json_array();
-    for (size_t i = 0; i < json_array_size(queued); i++)
-        add_id_from(ids, json_object_get(json_array_get(queued, i), "metadata"));
+    json_foreach_item(item, queued)
+        add_id_from(ids, json_object_get(item, "metadata"));
     store_queue(k, ids);
 }
 
@@ -333,9 +333,9 @@ void kernel_continue_refresh(struct kernel *k, bool is_new_process)
 
 void kernel_continue_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "unfinished", json_integer(k->continuing->unfinished));
-    json_object_set_new(model, "can_continue", json_boolean(k->continuing->savepoint));
-    json_object_set_new(model, "auto_continued", json_boolean(k->continuing->crashes));
+    json_set_int(model, "unfinished", k->continuing->unfinished);
+    json_set_bool(model, "can_continue", k->continuing->savepoint);
+    json_set_bool(model, "auto_continued", k->continuing->crashes);
 }
 
 void kernel_continue_init(struct kernel *k)

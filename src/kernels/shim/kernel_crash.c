@@ -57,7 +57,7 @@ static json_t *list_cells(const struct kernel *k, int64_t running_count)
     /* A cell that crashes at once has not sent its execute_input. */
     const struct jmsg *running = execq_running(k->queue);
     if (running && jmsg_json(running, JPART_CONTENT, &content, NULL) == 0) {
-        json_object_set_new(content, "execution_count", json_integer(running_count));
+        json_set_int(content, "execution_count", running_count);
         json_array_append_new(cells, content);
     }
     return cells;
@@ -85,7 +85,7 @@ void kernel_crash_set_environment(const struct kernel *k, json_t *env)
     const char *place = k->crash->report.place;
     json_object_del(env, "REITOS_STATE_CRASHED_AT");
     if (k->next.restore && k->crash->is_native)
-        json_object_set_new(env, "REITOS_STATE_CRASHED_AT", json_string(place ? place : ""));
+        json_set_str(env, "REITOS_STATE_CRASHED_AT", place ? place : "");
 }
 
 void kernel_crash_forget(struct kernel *k)

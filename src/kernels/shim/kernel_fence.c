@@ -1,6 +1,6 @@
 /* Keeps two copies of a cell from running at once, on the node that loses it and on the next.
  *
- * A cell that a failover would continue, and those behind it, run only under a lease. The daemon
+ * A cell that another node could continue, and those behind it, run only under a lease. The daemon
  * renews it while it knows that the kernel is this node's (clusters/cluster/fence.c). When it
  * expires, because the node is cut off or its daemon is dead or stalled, the kernel's processes are
  * frozen. The next node records itself as the owner before its process is ready, which ends the
@@ -129,7 +129,7 @@ bool kernel_fence_admits(const struct kernel *k)
 
 void kernel_fence_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "needs_fence", json_boolean(k->fence->is_required));
+    json_set_bool(model, "needs_fence", k->fence->is_required);
 }
 
 void kernel_fence_set_environment(const struct kernel *k, json_t *env)

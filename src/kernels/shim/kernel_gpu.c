@@ -183,7 +183,7 @@ static void end_wait(struct kernel *k)
         return;
     k->gpu_use->wait.total_us += sys.mono_us() - k->gpu_use->wait.since_us;
     autofree char *text =
-        xasprintf("Waited %.1f s for the GPU.", (double)k->gpu_use->wait.total_us / 1e6);
+        xasprintf("Waited %.1f s for the GPU in total.", (double)k->gpu_use->wait.total_us / 1e6);
     kernel_show(k, k->gpu_use->wait.cell, MSG_GPU_WAIT, text, 1);
     free(STEAL(k->gpu_use->wait.text));
 }
@@ -314,6 +314,7 @@ void kernel_gpu_cell_started(struct kernel *k)
     jmsg_unref(k->last_cell);
     k->last_cell = jmsg_ref(execq_running(k->queue));
     k->gpu_use->last_cell_us = sys.mono_us();
+    k->loan.lapsed = (struct loan_loss){0};
     k->gpu_use->relocating = k->gpu_use->was_evicted = k->is_probed = false;
     if (k->gpu.waiting_us)
         gpu_tenant_wake(&k->gpu);                     /* its delay is over */

@@ -1,5 +1,4 @@
 /* The process of a kernel: launching, readiness, exit, restart, stop. */
-#include <errno.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -153,11 +152,11 @@ static json_t *kernel_environment(const struct kernel *k)
     if (json_get_bool(k->spec, "env_complete", 0))
         kenv_drop_inherited(env, json_object_get(k->spec, "env"));
     autofree char *path = xasprintf("%s/run/state.sock", k->host->data);
-    json_object_set_new(env, "REITOS_STATE", json_string(path));
+    json_set_str(env, "REITOS_STATE", path);
     autofree char *mark = kfiles_mark_new(&k->files);
     if (mark)
-        json_object_set_new(env, "REITOS_BEGAN", json_string(mark));
-    json_object_set_new(env, "REITOS_VAULT", json_string(k->files.vault ? k->files.vault : ""));
+        json_set_str(env, "REITOS_BEGAN", mark);
+    json_set_str(env, "REITOS_VAULT", k->files.vault ? k->files.vault : "");
     kernel_fence_set_environment(k, env);
     kernel_crash_set_environment(k, env);
     json_object_del(env, "REITOS_SLEPT");
@@ -167,19 +166,19 @@ static json_t *kernel_environment(const struct kernel *k)
     if (k->next.slept) {
         autofree char *idle = xasprintf("%ld", (long)((sys.mono_us() - k->stir_us) / 1000000));
         const char *why = k->next.requested ? "restarted" : "renewed";
-        json_object_set_new(env, "REITOS_SLEPT", json_string(k->next.renewed ? why : idle));
+        json_set_str(env, "REITOS_SLEPT", k->next.renewed ? why : idle);
     }
     if (k->next.restore)
-        json_object_set_new(env, "REITOS_RESTORE", json_string("1"));
+        json_set_str(env, "REITOS_RESTORE", "1");
     else
         json_object_del(env, "REITOS_RESTORE");
     json_object_del(env, "REITOS_STATE_CAUSE");
     if (k->next.restore && k->next.cause)
-        json_object_set_new(env, "REITOS_STATE_CAUSE", json_string(k->next.cause));
+        json_set_str(env, "REITOS_STATE_CAUSE", k->next.cause);
     json_object_del(env, "REITOS_STATE_RESUME");
     if (k->next.resume != RESUME_NOT)
-        json_object_set_new(env, "REITOS_STATE_RESUME",
-                            json_string(k->next.resume == RESUME_WANTED ? "wanted" : "crashed"));
+        json_set_str(env, "REITOS_STATE_RESUME",
+                     k->next.resume == RESUME_WANTED ? "wanted" : "crashed");
     return env;
 }
 
@@ -513,9 +512,10 @@ static void end_process(struct kernel *k, int now, int restart, unsigned ask_ms)
         ask_ms = DEFERRED_SAVE_MS;
     autojson json_t *content = json_pack("{s:b}", "restart", restart);
     if (*k->life->stop_cause && stop_cause_resumes(k->life->stop_cause) && kernel_keeps_state(k)) {
-        json_object_set_new(content, "reitos_save", json_true()); /* it ends the cell itself */
+        json_set_bool(content, "reitos_save", true); /* it ends the cell itself */
         ask_ms = time_to_save_ms(k);
-        json_object_set_new(content, "reitos_timeout_ms", json_integer(ask_ms));
+        json_set_int(content, "reitos_timeout_ms", ask_ms);
+        json_set_str(content, "reitos_cause", k->life->stop_cause);
     } else if (execq_running(k->queue)) {
         kproc_signal(k->pid, SIGINT);
     }
@@ -579,7 +579,7 @@ void kernel_restart(struct kernel *k, const char *cwd, bool resume)
     if (k->state == KSTATE_STOPPING)
         return;
     if (cwd)
-        json_object_set_new(k->spec, "cwd", json_string(cwd));
+        json_set_str(k->spec, "cwd", cwd);
     kernel_continue_overrule(k);
     kernel_outbox_clear(k);
     kernel_interrupt_set_request(k, NULL);
@@ -677,7 +677,7 @@ int kernel_sleep_control(struct kernel *k, struct jmsg *m, const struct jhead *h
         return 0;
     json_t *content = json_pack("{s:s}", "status", "ok");
     if (shutdown)
-        json_object_set_new(content, "restart", json_boolean(k->life->asked == ASKED_RESTART));
+        json_set_bool(content, "restart", k->life->asked == ASKED_RESTART);
     kernel_say_status(k, "busy", m);
     kernel_say(k, JCHAN_CONTROL, interrupt ? "interrupt_reply" : "shutdown_reply", m, content);
     kernel_say_status(k, "idle", m);
@@ -715,11 +715,11 @@ void kernel_tick(struct kernel *k)
 
 void kernel_life_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "via", json_string(k->life->via));
-    json_object_set_new(model, "missed_beats", json_integer(k->life->missed_beats));
-    json_object_set_new(model, "stop_cause", json_string(k->life->stop_cause));
-    json_object_set_new(model, "stop_cell", json_integer(k->life->stop_cell));
-    json_object_set_new(model, "stop_last_cell", json_integer(k->life->stop_last_cell));
+    json_set_str(model, "via", k->life->via);
+    json_set_int(model, "missed_beats", k->life->missed_beats);
+    json_set_str(model, "stop_cause", k->life->stop_cause);
+    json_set_int(model, "stop_cell", k->life->stop_cell);
+    json_set_int(model, "stop_last_cell", k->life->stop_last_cell);
 }
 
 struct kernel *kernel_new(const struct kernel_host *host, const char *id)

@@ -128,7 +128,7 @@ void kernel_loss_reset(struct kernel *k)
 
 void kernel_loss_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "reset", json_integer((json_int_t)k->loss->reset));
+    json_set_int(model, "reset", (json_int_t)k->loss->reset);
 }
 
 void kernel_loss_init(struct kernel *k)

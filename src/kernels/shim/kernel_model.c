@@ -58,9 +58,9 @@ json_t *kernel_model(const struct kernel *k)
     json_object_update(model, numbers);
     json_object_set_new(model, "keeps_state",
                         k->info ? json_boolean(kernel_keeps_state(k)) : json_null());
-    json_object_set_new(model, "user", json_string(json_get_str(k->spec, "user", "")));
-    json_object_set_new(model, "epoch", json_integer(kernel_epoch(k)));
-    json_object_set_new(model, "last_node", json_string(json_get_str(k->spec, "last_node", "")));
+    json_set_str(model, "user", json_get_str(k->spec, "user", ""));
+    json_set_int(model, "epoch", kernel_epoch(k));
+    json_set_str(model, "last_node", json_get_str(k->spec, "last_node", ""));
     json_object_set(model, "relaunch", json_object_get(k->spec, "relaunch")); /* if it has one */
     kernel_record_describe(k, model);
     kernel_loss_describe(k, model);

@@ -47,7 +47,7 @@ static int strip(const struct kernel *k, json_t *content)
     autofree char *code =
         kernel_keeps_state(k) ? NULL : kernel_need_strip(json_get_str(content, "code", ""));
     if (code)
-        json_object_set_new(content, "code", json_string(code));
+        json_set_str(content, "code", code);
     return code != NULL;
 }
 
@@ -72,7 +72,7 @@ static struct jmsg *for_kernel(struct kernel *k, struct jmsg *m)
         json_decref(devices);
         return NULL;
     }
-    json_object_set_new(content, "stop_on_error", json_false());
+    json_set_bool(content, "stop_on_error", false);
     if (devices)
         json_object_set_new(metadata, "reitos", devices);
     return jmsg_with(m, metadata, content);
@@ -122,8 +122,8 @@ static json_t *error_content(const char *ename, const char *evalue, int64_t coun
     autofree char *line = xasprintf("%s: %s", ename, evalue);
     json_array_set_new(json_object_get(c, "traceback"), 0, json_string(line));
     if (count >= 0) {
-        json_object_set_new(c, "status", json_string("error"));
-        json_object_set_new(c, "execution_count", json_integer(count));
+        json_set_str(c, "status", "error");
+        json_set_int(c, "execution_count", count);
     }
     return c;
 }
@@ -528,6 +528,17 @@ struct jmsg *kernel_hand_over(struct kernel *k)
     return m;
 }
 
+/* A client cannot avoid a sleeping kernel by polling, because the kernel may fall asleep just
+ * before the request arrives. The next process would take a released GPU again. */
+static bool must_not_wake(const struct kernel *k, const struct jmsg *m)
+{
+    autojson json_t *metadata = NULL;
+    if (k->state != KSTATE_ASLEEP && k->state != KSTATE_DROWSY && !kernel_renews(k))
+        return false;
+    return jmsg_json(m, JPART_METADATA, &metadata, NULL) == 0 &&
+           json_get_bool(metadata, "reitos_no_wake", 0);
+}
+
 static int dispatch(struct kernel *k, struct jmsg *m, struct err *e)
 {
     const struct jhead *h;
@@ -544,6 +555,8 @@ static int dispatch(struct kernel *k, struct jmsg *m, struct err *e)
     }
     if (k->state == KSTATE_DEAD || k->state == KSTATE_STOPPING)
         return send_dead(k, m, h);
+    if (must_not_wake(k, m))
+        return refuse(k, m, h, "KernelAsleep", "the kernel is asleep or about to sleep");
     if (info)
         return held_push(&k->messages->info_waiting, m);
     if (kernel_rejoin_take_comm(k, m, h)) {
@@ -766,7 +779,7 @@ const struct kconn_ops kernel_conn_ops = {on_message, on_ready, on_answer};
 
 void kernel_messages_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "heard", json_string(k->messages->heard ? k->messages->heard : ""));
+    json_set_str(model, "heard", k->messages->heard ? k->messages->heard : "");
 }
 
 void kernel_messages_init(struct kernel *k)

@@ -240,7 +240,7 @@ void kernel_need_inherit(struct kernel *k, const char *text)
 int kernel_only_asks(const char *code)
 {
     code += strspn(code, " \t\n");
-    return !strncmp(code, "%reitos ", 8) && !strchr(code, '\n');
+    return text_starts_with(code, "%reitos ") && !strchr(code, '\n');
 }
 
 /* Silent requests come from clients, and `%reitos` commands only read. */
@@ -259,7 +259,7 @@ void kernel_need_describe(const struct kernel *k, json_t *model)
         return;
     if (!need_none(&k->need->standing))
         need_text(&k->need->standing, text);
-    json_object_set_new(model, "standing_need", json_string(text));
+    json_set_str(model, "standing_need", text);
 }
 
 void kernel_need_init(struct kernel *k)

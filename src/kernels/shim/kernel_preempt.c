@@ -108,8 +108,8 @@ void kernel_preempt_review(struct kernel *k)
 
 void kernel_preempt_commit(struct kernel *k, json_t *ticket)
 {
-    json_object_set_new(ticket, "away_us", json_integer(k->preempt->away_us));
-    json_object_set_new(ticket, "had_lease", json_boolean(loan_granted(&k->loan)));
+    json_set_int(ticket, "away_us", k->preempt->away_us);
+    json_set_bool(ticket, "had_lease", loan_granted(&k->loan));
     suspender_commit(&k->preempt->suspender);
     struct err e = {0};
     if (held_files_take(&k->preempt->held, k->pid, json_object_get(ticket, "held"), &e) < 0)
@@ -124,8 +124,8 @@ void kernel_preempt_set_environment(const struct kernel *k, json_t *env)
     if (!k->preempt->away)
         return;
     autofree char *held = held_files_describe(&k->preempt->held);
-    json_object_set_new(env, "REITOS_STEPPED_ASIDE", json_string("1"));
-    json_object_set_new(env, "REITOS_HELD_FILES", json_string(held));
+    json_set_str(env, "REITOS_STEPPED_ASIDE", "1");
+    json_set_str(env, "REITOS_HELD_FILES", held);
 }
 
 void kernel_preempt_release(struct kernel *k)
@@ -348,7 +348,7 @@ void kernel_preempt_cell_ended(struct kernel *k, const struct jmsg *cell)
 
 void kernel_preempt_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "can_step_aside", json_boolean(k->preempt->suspender.save_us));
+    json_set_bool(model, "can_step_aside", k->preempt->suspender.save_us);
 }
 
 void kernel_preempt_init(struct kernel *k)

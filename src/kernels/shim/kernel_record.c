@@ -242,8 +242,7 @@ void kernel_record_reply_is_last(struct kernel *k, bool is_last)
 
 void kernel_record_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "journal_error",
-                        json_string(k->record->error ? k->record->error : ""));
+    json_set_str(model, "journal_error", k->record->error ? k->record->error : "");
 }
 
 void kernel_record_init(struct kernel *k)

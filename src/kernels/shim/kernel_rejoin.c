@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/formats/utf8.h"
 #include "base/log.h"
 #include "shim/kernel_own.h"
@@ -112,7 +113,7 @@ static void ask_for_states(struct kernel *k, const struct jmsg *m, json_t *quest
 bool kernel_rejoin_take_comm(struct kernel *k, struct jmsg *m, const struct jhead *h)
 {
     autojson json_t *content = NULL;
-    if (m->channel != JCHAN_SHELL || strncmp(h->msg_type, "comm_", strlen("comm_")) != 0 ||
+    if (m->channel != JCHAN_SHELL || !text_starts_with(h->msg_type, "comm_") ||
         m->parts[JPART_CONTENT].len > COMM_CONTENT_MAX ||
         jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return false;

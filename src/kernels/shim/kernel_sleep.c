@@ -97,9 +97,9 @@ static void ask(struct kernel *k, int now)
         "{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->sleep->renews || checks, "leaves",
         k->sleep->leaves || checks, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
     if (k->sleep->restarted && !k->sleep->leaves)
-        json_object_set_new(content, "restart", json_true());
+        json_set_bool(content, "restart", true);
     bool is_recent = k->sleep->asked_us - k->stir_us < DOUBTS_US;
-    json_object_set_new(content, "evicted", json_boolean(kernel_lease_yields(k) && is_recent));
+    json_set_bool(content, "evicted", kernel_lease_yields(k) && is_recent);
     if (json_get_bool(content, "leaves", 0))
         json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
@@ -238,9 +238,11 @@ void kernel_renew(struct kernel *k)
     if (k->state == KSTATE_DROWSY)
         return; /* it may still exit, so its deadline must stand */
     int answers = k->state == KSTATE_READY && kernel_keeps_state(k);
-    if (answers && is_quiet(k)) /* else there may be nobody to ask */
+    bool asks = answers && is_quiet(k); /* else there may be nobody to ask */
+    if (asks)
         ask(k, 0);
-    watch(k, RENEW_MS);
+    /* An eviction usually arrives as a cell ends, just before the kernel is quiet. */
+    watch(k, answers && !asks && !execq_running(k->queue) ? HURRY_MS : RENEW_MS);
 }
 
 static bool asks_for_restart(const struct jmsg *reply)
@@ -250,10 +252,7 @@ static bool asks_for_restart(const struct jmsg *reply)
     if (!memmem(raw->data, raw->len, RESTART_PAYLOAD, strlen(RESTART_PAYLOAD)) ||
         jmsg_json(reply, JPART_CONTENT, &content, NULL) < 0)
         return false;
-    size_t i;
-    json_t *payload;
-    json_array_foreach(json_object_get(content, "payload"), i, payload)
-    {
+    json_foreach_item(payload, json_object_get(content, "payload")) {
         if (!strcmp(json_get_str(payload, "source", ""), RESTART_PAYLOAD))
             return true;
     }
@@ -447,14 +446,14 @@ bool kernel_fall_asleep(struct kernel *k)
 
 void kernel_sleep_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "awake", json_string(k->sleep->awake ? k->sleep->awake : ""));
-    json_object_set_new(model, "leaves", json_boolean(k->sleep->leaves));
+    json_set_str(model, "awake", k->sleep->awake ? k->sleep->awake : "");
+    json_set_bool(model, "leaves", k->sleep->leaves);
     bool movable = k->state == KSTATE_ASLEEP || (checks_movable(k) && k->sleep->movable);
-    json_object_set_new(model, "movable", json_boolean(movable));
+    json_set_bool(model, "movable", movable);
     if (!admission_lacks(k->admission))
         return;
     int64_t mib = suspended_memory_mib(execq_next_cell(k->queue));
-    json_object_set_new(model, "leaving_mib", json_integer(mib ? mib : k->sleep->memory_mib));
+    json_set_int(model, "leaving_mib", mib ? mib : k->sleep->memory_mib);
 }
 
 void kernel_sleep_init(struct kernel *k)

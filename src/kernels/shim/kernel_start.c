@@ -19,10 +19,9 @@ static int check_request(const json_t *r, struct err *e)
     const json_t *argv = json_object_get(r, "argv");
     if (!json_is_array(argv) || json_array_size(argv) == 0)
         return err_set(e, ERR_INVALID, "start: argv is missing");
-    size_t i;
-    json_t *item;
-    json_array_foreach(argv, i, item) if (!json_is_string(item)) return err_set(
-        e, ERR_INVALID, "start: argv must hold strings");
+    json_foreach_item(item, argv)
+        if (!json_is_string(item))
+            return err_set(e, ERR_INVALID, "start: argv must hold strings");
     const json_t *z = json_object_get(r, "zygote");
     if (json_is_object(z) && !*json_get_str(z, "python", ""))
         return err_set(e, ERR_INVALID, "start: zygote.python is missing");
@@ -54,7 +53,7 @@ int kernel_start(const struct kernel_host *host, const json_t *request, struct k
     }
     if (json_is_object(after))
         kernel_take(k, after);
-    json_object_set_new(k->spec, "last_node", json_string(json_get_str(after, "node", "")));
+    json_set_str(k->spec, "last_node", json_get_str(after, "node", ""));
     if (!k->next.restore && json_get_bool(request, "resume", 0))
         k->next.resume = RESUME_WANTED;
     kernel_save(k);

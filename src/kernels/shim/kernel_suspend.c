@@ -32,7 +32,7 @@ void kernel_suspend_begin(struct kernel *k, struct jmsg *message)
     if (!cell || k->suspend->request || jmsg_json(message, JPART_CONTENT, &ticket, NULL) < 0)
         return;
     if (json_object_get(ticket, "preemptions")) {
-        json_object_set_new(ticket, "started_us", json_integer(kernel_notify_started_us(k)));
+        json_set_int(ticket, "started_us", kernel_notify_started_us(k));
         kernel_relocate_note_need(k, ticket);
         kernel_preempt_commit(k, ticket);
     }

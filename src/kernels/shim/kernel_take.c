@@ -165,7 +165,9 @@ static bool continue_lost_cell(struct kernel *k, const struct last *l, const jso
     double lost_s = (double)(sys.wall_us() - json_get_int(cell, "saved_us", 0)) / 1e6;
     kernel_continue_import(k, json_object_get(cell, "progress"), lost_s,
                            json_object_get(record, "queued"));
-    if (!json_get_bool(cell, "automatic", 0)) /* its node has not fenced it */
+    if (k->host->has_peers) /* the user may continue it at once */
+        kernel_fence_hold(k, cause);
+    if (!json_get_bool(cell, "automatic", 0))
         return false;
     autojmsg struct jmsg *request =
         kernel_continue_after_failover(k, l->request, cause, json_get_bool(after, "job", 0));
@@ -233,7 +235,7 @@ void kernel_take_up(struct kernel *k)
     journal_skip(k->journal, KERNEL_TAKE_GAP); /* its end may not have reached the disk */
     bool rebooted = k->started_us < sys.wall_us() - sys.mono_us();
     if (rebooted) /* requests in the lost end may have run */
-        json_object_set_new(k->spec, "epoch", json_integer(sys.wall_us()));
+        json_set_int(k->spec, "epoch", sys.wall_us());
     k->next.restore = 1;
     if (json_get_bool(k->spec, "resume", 0)) /* its notebook may have run elsewhere meanwhile */
         k->next.resume = RESUME_WANTED;
@@ -259,8 +261,8 @@ static void fail_in_doubt(struct kernel *k, struct jmsg *request)
         json_pack("{s:s,s:s,s:[s]}", "ename", "NodeFailed", "evalue", MSG_CELL_IN_DOUBT_TEXT,
                   "traceback", "NodeFailed: " MSG_CELL_IN_DOUBT_TEXT);
     json_t *reply = json_copy(error);
-    json_object_set_new(reply, "status", json_string(aborted ? "aborted" : "error"));
-    json_object_set_new(reply, "execution_count", json_integer(k->execution_count));
+    json_set_str(reply, "status", aborted ? "aborted" : "error");
+    json_set_int(reply, "execution_count", k->execution_count);
     kernel_record(k, request);
     kernel_say_status(k, "busy", request);
     if (aborted)
@@ -300,7 +302,7 @@ int kernel_send_again(struct kernel *k, struct jmsg *m, int64_t epoch, struct er
 
 void kernel_new_epoch(struct kernel *k, int64_t epoch)
 {
-    json_object_set_new(k->spec, "epoch", json_integer(epoch));
+    json_set_int(k->spec, "epoch", epoch);
     kernel_save(k);
     for (struct jmsg *m; (m = execq_take(k->queue)); jmsg_unref(m)) {
         if (suspended_is_preempted(m)) {

@@ -66,8 +66,8 @@ static void set_cell(struct kernel *k, json_t *cell)
     k->transfer->cell = cell;
     /* A node with an older record would run the queued cells too, so they inherit the lease. */
     bool has_cells = execq_running(k->queue) || execq_waiting(k->queue);
-    k->transfer->needs_lease =
-        json_get_bool(cell, "automatic", 0) || (k->transfer->needs_lease && has_cells);
+    bool may_continue = json_get_bool(cell, "automatic", 0) || (cell && k->host->has_peers);
+    k->transfer->needs_lease = may_continue || (k->transfer->needs_lease && has_cells);
     kernel_fence_require_lease(k, k->transfer->needs_lease);
     if (has_changed)
         touch(k);
@@ -131,8 +131,8 @@ int kernel_transfer_export(struct kernel *k, json_t *record, struct err *e)
         return e->code;
     if (json_object_set_new(record, "secrets", json_stringn(buf_str(&secrets), secrets.len)) < 0)
         return err_set(e, ERR_INVALID, "the secrets of kernel %s are damaged", k->id);
-    json_object_set_new(record, "stamp", json_integer(k->transfer->stamp));
-    json_object_set_new(record, "handed_over", json_boolean(kernel_has_handed_over_cell(k)));
+    json_set_int(record, "stamp", k->transfer->stamp);
+    json_set_bool(record, "handed_over", kernel_has_handed_over_cell(k));
     if (!k->transfer->cell)
         return 0;
     struct queued queued = {.skipped = kernel_continue_cell(k), .requests = json_array()};
@@ -156,10 +156,7 @@ const json_t *kernel_transfer_cell(const json_t *record, struct jmsg *request)
 
 void kernel_transfer_import_queue(struct kernel *k, const json_t *record)
 {
-    size_t i;
-    json_t *entry;
-    json_array_foreach(json_object_get(record, "queued"), i, entry)
-    {
+    json_foreach_item(entry, json_object_get(record, "queued")) {
         struct err e = {0};
         const struct jhead *h;
         autojmsg struct jmsg *m =
@@ -176,7 +173,7 @@ void kernel_transfer_import_queue(struct kernel *k, const json_t *record)
 
 void kernel_transfer_describe(const struct kernel *k, json_t *model)
 {
-    json_object_set_new(model, "transfer", json_integer(k->transfer->stamp));
+    json_set_int(model, "transfer", k->transfer->stamp);
 }
 
 void kernel_transfer_init(struct kernel *k)

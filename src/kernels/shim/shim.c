@@ -56,11 +56,9 @@ void shim_add(struct shim *s, struct kernel *k)
     shim_check_idle(s);
 }
 
-void shim_broadcast(struct shim *s, const json_t *head)
+static void shim_broadcast(struct shim *s, const json_t *head)
 {
-    list_foreach(it, &s->clients)
-    {
-        struct client *c = container_of(it, struct client, link);
+    list_foreach_entry(struct client, c, &s->clients, link) {
         if (c->hello)
             client_send(c, head);
     }
@@ -163,7 +161,7 @@ static int tell_room(struct client *c)
     if (now - c->room_us < ROOM_MS * 1000)
         return HELD_MODEL;
     autojson json_t *head = lend_room(l);
-    json_object_set_new(head, "op", json_string("room"));
+    json_set_str(head, "op", "room");
     json_object_set_new(head, "gpu_models", residency_models(l));
     c->room_known = lend_changes(l);
     c->room_us = now;
@@ -475,9 +473,7 @@ static void finish(struct shim *s)
     gpu_host_free(STEAL(s->host.gpus));
     lend_free(STEAL(s->host.lend));
     kproc_await(AWAIT_MS); /* before the clients learn that we are gone */
-    list_foreach(it, &s->clients)
-    {
-        struct client *c = container_of(it, struct client, link);
+    list_foreach_entry(struct client, c, &s->clients, link) {
         int fd;
         if (uv_fileno((uv_handle_t *)&c->pipe, &fd) == 0)
             IGNORE_RESULT(dup(fd)); /* they learn it when this process has ended, and not before */

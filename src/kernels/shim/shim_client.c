@@ -1,4 +1,3 @@
-#include <string.h>
 
 #include "base/alloc.h"
 #include "base/log.h"
@@ -22,7 +21,7 @@ void client_own(struct client *c, const char *kid)
     {
         json_object_del(container_of(it, struct client, link)->owned, kid);
     }
-    json_object_set_new(c->owned, kid, json_true());
+    json_set_bool(c->owned, kid, true);
 }
 
 /* The program that these kernels were started for is gone. */

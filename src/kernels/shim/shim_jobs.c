@@ -26,7 +26,7 @@ int shim_job_request(struct client *c, const json_t *request, json_t *result, st
     struct sched_need need = {.share = SCHED_WHOLE};
     autofree char *wait = NULL;
     gpu_host_describe(c->shim->host.gpus, result);
-    json_object_set_new(result, "socket", json_string(c->shim->socket_path));
+    json_set_str(result, "socket", c->shim->socket_path);
     if (!text)
         return 0;
     int rc = need_parse(text, strlen(text), &need, e);
@@ -38,7 +38,7 @@ int shim_job_request(struct client *c, const json_t *request, json_t *result, st
     rc = job_cores_request(c->shim->host.gpus, json_get_str(request, "job", ""), peer_pid(c), &need,
                            &wait, e);
     if (rc == 0)
-        json_object_set_new(result, "wait", json_string(wait ? wait : ""));
+        json_set_str(result, "wait", wait ? wait : "");
     return rc < 0 ? rc : 0;
 }
 

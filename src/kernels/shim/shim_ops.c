@@ -30,7 +30,7 @@ struct answer {
 static void reply(struct client *c, json_int_t id, json_t *result, const struct err *e)
 {
     autojson json_t *head = result ? json_incref(result) : json_object();
-    json_object_set_new(head, "re", json_integer(id));
+    json_set_int(head, "re", id);
     if (e)
         json_object_set_new(head, "error",
                             json_pack("{s:s, s:s}", "code", err_name(e->code), "message", e->msg));
@@ -230,6 +230,7 @@ static void set_unattended(struct shim *s, const struct client *c, const json_t 
     s->host.notify_command = xstrdup(json_get_str(options, "notify_command", ""));
     s->host.notify_after_s = json_get_int(options, "notify_after_s", 0);
     s->host.auto_continue = json_get_bool(options, "auto_continue", 0);
+    s->host.has_peers = json_get_bool(options, "peers", 0);
 }
 
 static int op_hello(struct op_call *o, struct err *e)
@@ -262,8 +263,8 @@ static int op_hello(struct op_call *o, struct err *e)
         set_lend(s, lend);
     set_unattended(s, o->client, json_object_get(o->r, "unattended"));
     shim_check_idle(s);
-    json_object_set_new(o->result, "version", json_integer(SHIM_PROTOCOL));
-    json_object_set_new(o->result, "pid", json_integer(getpid()));
+    json_set_int(o->result, "version", SHIM_PROTOCOL);
+    json_set_int(o->result, "pid", getpid());
     json_object_set_new(o->result, "kernels", models(s));
     return 0;
 }

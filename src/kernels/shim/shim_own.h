@@ -64,7 +64,6 @@ struct kernel *shim_find(struct shim *s, const char *id);
 void shim_add(struct shim *s, struct kernel *k);
 void shim_check_idle(struct shim *s); /* a client or kernel went or came: grace, end */
 void shim_end(struct shim *s, int now, int keep);
-void shim_broadcast(struct shim *s, const json_t *head);
 
 /* shim_client.c */
 void client_accept(struct shim *s);

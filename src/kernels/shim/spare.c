@@ -135,9 +135,7 @@ void spares_refill(struct zygote *z)
 
 void spares_drop(struct zygote *z)
 {
-    list_foreach(it, &z->spares)
-    {
-        struct spare *s = container_of(it, struct spare, link);
+    list_foreach_entry(struct spare, s, &z->spares, link) {
         if (!s->pid) {
             s->dropped = 1; /* freed when its fork is answered */
             list_remove(&s->link);
@@ -193,9 +191,7 @@ int zygotes_take(struct zygotes *zs, const json_t *which, const struct zfork *f,
     struct zygote *z = zygote_find(zs, which);
     if (!z || json_array_size(f->args) > 0)
         return 0;
-    list_foreach(it, &z->spares)
-    {
-        struct spare *s = container_of(it, struct spare, link);
+    list_foreach_entry(struct spare, s, &z->spares, link) {
         if (!s->conn || send_go(s, f) < 0)
             continue;
         z->spare_failures = 0;

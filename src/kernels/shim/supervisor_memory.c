@@ -39,10 +39,8 @@ static int64_t available_mib(const json_t *limit)
 /* The limit that leaves this shim's kernels the least memory; NULL if there is none. */
 static const json_t *find_tightest_limit(const json_t *allowance)
 {
-    const json_t *found = NULL, *limit;
-    size_t i;
-    json_array_foreach(json_object_get(allowance, "limits"), i, limit)
-    {
+    const json_t *found = NULL;
+    json_foreach_item(limit, json_object_get(allowance, "limits")) {
         if (json_object_get(limit, "memory_mib") &&
             (!found || available_mib(limit) < available_mib(found)))
             found = limit;

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/messages.h"
 #include "base/process/proc.h"
@@ -26,7 +27,7 @@ struct pending_kill {
 /* NULL for a job. */
 static struct kernel *kernel_of(struct gpu_tenant *t)
 {
-    bool is_job = !strncmp(t->loan->kernel, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX));
+    bool is_job = text_starts_with(t->loan->kernel, GATE_JOB_PREFIX);
     return is_job ? NULL : container_of(t, struct kernel, gpu);
 }
 
@@ -134,9 +135,7 @@ static void stop_for_administrator(struct supervisor *s, struct gpu_tenant *t, c
 void supervisor_obey(struct supervisor *s, const json_t *demand)
 {
     const char *op = json_get_str(demand, "op", ""), *reason = json_get_str(demand, "reason", "");
-    list_foreach(it, &s->host->gpus->tenants)
-    {
-        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(struct gpu_tenant, t, &s->host->gpus->tenants, link) {
         if (strcmp(t->loan->kernel, json_get_str(demand, "kernel", "")) != 0)
             continue;
         if (!strcmp(op, "stop"))
@@ -154,10 +153,8 @@ void supervisor_obey(struct supervisor *s, const json_t *demand)
 /* The limit that ends GPU leases first, if that is soon; or NULL. */
 static const json_t *find_pressing_limit(const json_t *allowance)
 {
-    const json_t *found = NULL, *limit;
-    size_t i;
-    json_array_foreach(json_object_get(allowance, "limits"), i, limit)
-    {
+    const json_t *found = NULL;
+    json_foreach_item(limit, json_object_get(allowance, "limits")) {
         if (json_get_int(limit, "stop_in", INT64_MAX) <=
             json_get_int(found, "stop_in", WARN_BEFORE_S))
             found = limit;
@@ -197,7 +194,7 @@ static json_t *enforce_limit(struct supervisor *s, struct gpu_tenant *t, const j
     if (seconds == 0 && is_due && !t->loan->rests && !json_get_bool(warning, "stopped", 0)) {
         autofree char *reason = explain_limit(limit, "are");
         take_gpu_from(s, t, reason);
-        json_object_set_new(warning, "stopped", json_true());
+        json_set_bool(warning, "stopped", true);
     }
     return json_incref(warning);
 }
@@ -206,9 +203,7 @@ bool supervisor_enforce_quotas(struct supervisor *s)
 {
     autojson json_t *earlier = s->warnings;
     s->warnings = json_object();
-    list_foreach(it, &s->host->gpus->tenants)
-    {
-        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(struct gpu_tenant, t, &s->host->gpus->tenants, link) {
         const struct loan *loan = t->loan;
         if (loan_state(loan) == LOAN_STOPPED) /* a pause does not repeat the warning */
             json_object_set(s->warnings, loan->kernel, json_object_get(earlier, loan->kernel));

@@ -14,14 +14,11 @@ bool supervisor_publish_usage(struct supervisor *s)
     autofree struct usage_entry *entries = NULL;
     struct err e = {0};
     size_t count = 0;
-    list_foreach(it, &s->host->gpus->tenants)
-    {
-        const struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(const struct gpu_tenant, t, &s->host->gpus->tenants, link) {
         if (!loan_state(t->loan))
             continue;
-        entries = xrealloc(entries, (count + 1) * sizeof *entries);
         struct loan_usage usage = loan_usage(t->loan);
-        entries[count++] = gpu_tenant_usage_entry(t, &usage);
+        ARRAY_APPEND(entries, count, gpu_tenant_usage_entry(t, &usage));
     }
     if (count ? sys.mono_us() < s->usage_us : !s->has_usage)
         return count > 0;

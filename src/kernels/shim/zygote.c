@@ -45,8 +45,6 @@ static void close_poll(uv_handle_t *h)
     free(h);
 }
 
-static void zygote_exited(void *arg, pid_t pid, int status, int oom);
-
 /* Ends the process; every request that waits for it fails. */
 static void zygote_down(struct zygote *z, const char *why, int failed)
 {
@@ -103,9 +101,7 @@ static void request_late(void *arg)
 
 static void send_waiting(struct zygote *z)
 {
-    list_foreach(it, &z->requests)
-    {
-        struct request *r = container_of(it, struct request, link);
+    list_foreach_entry(struct request, r, &z->requests, link) {
         struct err e = {0};
         if (!r->packet)
             continue;
@@ -127,9 +123,7 @@ static void on_answer(struct zygote *z, const json_t *m, int forked)
     if (!forked)
         err_set(&e, ERR_UNAVAILABLE, "zygote: %s", json_get_str(m, "message", "refused"));
     pid_t pid = (pid_t)json_get_int(m, "pid", 0);
-    list_foreach(it, &z->requests)
-    {
-        struct request *r = container_of(it, struct request, link);
+    list_foreach_entry(struct request, r, &z->requests, link) {
         if (strcmp(r->id, id) == 0) {
             finish(r, pid, forked ? NULL : &e);
             return;
@@ -261,10 +255,9 @@ static void schedule_start(struct zygote *z, enum zstate state)
 static char *join_preload(const json_t *which)
 {
     struct buf b = BUF_INIT(65536);
-    size_t i;
-    json_t *name;
-    json_array_foreach(json_object_get(which, "preload"), i, name) if (json_is_string(name))
-        buf_add(&b, "%s%s", b.len ? "," : "", json_string_value(name));
+    json_foreach_item(name, json_object_get(which, "preload"))
+        if (json_is_string(name))
+            buf_add(&b, "%s%s", b.len ? "," : "", json_string_value(name));
     return b.len ? buf_steal(&b) : xstrdup("");
 }
 
@@ -272,9 +265,7 @@ struct zygote *zygote_find(struct zygotes *zs, const json_t *which)
 {
     autofree char *preload = join_preload(which);
     const char *python = json_get_str(which, "python", "");
-    list_foreach(it, &zs->list)
-    {
-        struct zygote *z = container_of(it, struct zygote, link);
+    list_foreach_entry(struct zygote, z, &zs->list, link) {
         if (strcmp(z->python, python) == 0 && strcmp(z->preload, preload) == 0)
             return z;
     }
@@ -360,9 +351,7 @@ struct zygotes *zygotes_new(const struct zygotes_conf *conf)
 
 struct zygotes *zygotes_free(struct zygotes *zs)
 {
-    list_foreach(it, &zs->list)
-    {
-        struct zygote *z = container_of(it, struct zygote, link);
+    list_foreach_entry(struct zygote, z, &zs->list, link) {
         spares_drop(z);
         zygote_down(z, "the shim ends", 0);
         free(z->python);

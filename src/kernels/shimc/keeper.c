@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/fdpass.h"
 
 #define TEXT_MAX 512
@@ -77,11 +78,11 @@ static void on_datagram(uv_poll_t *p, int status, int events)
     autofd int port = receive_port(k->fd, text, &from, &len);
     if (len < 0)
         return;
-    if (!strncmp(text, "keep ", 5) && port >= 0) {
+    if (text_starts_with(text, "keep ") && port >= 0) {
         forget(k);
         k->port = STEAL_FD(port);
         k->address = xstrdup(text + 5);
-    } else if (!strncmp(text, "get ", 4)) {
+    } else if (text_starts_with(text, "get ")) {
         if (k->address && strcmp(k->address, text + 4) != 0)
             forget(k);                                           /* nobody will serve it any more */
         IGNORE_RESULT(send_port(k->fd, "port", k->port, &from)); /* it has gone */

@@ -2,7 +2,6 @@
 
 #include <ctype.h>
 #include <dirent.h>
-#include <errno.h>
 #include <stdbool.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -11,6 +10,7 @@
 #include "base/config/conf.h"
 #include "base/config/default_python.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 
 #define SPEC_MAX ((size_t)1 << 20) /* bytes of a kernel.json */
@@ -158,15 +158,15 @@ static void complete(json_t *spec)
     if (!json_object_get(spec, "metadata"))
         json_object_set_new(spec, "metadata", json_object());
     if (!json_object_get(spec, "language"))
-        json_object_set_new(spec, "language", json_string(""));
+        json_set_str(spec, "language", "");
     if (!json_object_get(spec, "interrupt_mode"))
-        json_object_set_new(spec, "interrupt_mode", json_string("signal"));
+        json_set_str(spec, "interrupt_mode", "signal");
 }
 
 static int is_resource(const char *name)
 {
     return strcmp(name, "kernel.js") == 0 || strcmp(name, "kernel.css") == 0 ||
-           strncmp(name, "logo-", 5) == 0;
+           text_starts_with(name, "logo-");
 }
 
 static json_t *resources(const char *dir)
@@ -179,7 +179,7 @@ static json_t *resources(const char *dir)
         autofree char *path = xasprintf("%s/%s", dir, ent->d_name);
         if (is_resource(ent->d_name) && stat(path, &st) == 0 && S_ISREG(st.st_mode))
             /* a name that is not UTF-8 cannot be asked for either */
-            IGNORE_RESULT(json_object_set_new(r, ent->d_name, json_string(path)));
+            IGNORE_RESULT(json_set_str(r, ent->d_name, path));
     }
     if (d)
         closedir(d);
@@ -190,10 +190,10 @@ static json_t *entry_new(const char *name, const char *dir, json_t *spec)
 {
     json_t *e = json_object();
     complete(spec);
-    json_object_set_new(e, "name", json_string(name));
+    json_set_str(e, "name", name);
     json_object_set_new(e, "spec", spec);
     json_object_set_new(e, "resources", *dir ? resources(dir) : json_object());
-    json_object_set_new(e, "dir", json_string(dir));
+    json_set_str(e, "dir", dir);
     return e;
 }
 
@@ -369,7 +369,7 @@ int kspec_resolve(const struct kspec_conf *c, const char *name, json_t **ret, st
 int kspec_is_python(const char *path)
 {
     const char *slash = strrchr(path, '/'), *s = slash ? slash + 1 : path;
-    if (strncmp(s, "python", 6) != 0)
+    if (!text_starts_with(s, "python"))
         return 0;
     s += 6;
     if (*s != '3')
@@ -485,7 +485,7 @@ static json_t *make_env(const json_t *spec)
     json_object_foreach(json_object_get(spec, "env"), key, item)
     {
         autofree char *s = expand(json_string_value(item));
-        json_object_set_new(env, key, json_string(s));
+        json_set_str(env, key, s);
     }
     return env;
 }
@@ -504,7 +504,7 @@ static json_t *fork_options(const json_t *argv)
         if (strcmp(s, "-X") == 0 && i + 2 < n) {
             autofree char *word = xasprintf("-X%s", json_string_value(json_array_get(argv, ++i)));
             json_array_append_new(options, json_string(word));
-        } else if (strncmp(s, "-X", 2) == 0 && s[2]) {
+        } else if (text_starts_with(s, "-X") && s[2]) {
             json_array_append_new(options, json_string(s));
         } else {
             return NULL;

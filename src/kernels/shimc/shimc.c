@@ -1,6 +1,5 @@
 #include "shimc/shimc.h"
 
-#include <errno.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -119,7 +118,7 @@ void shimc_call(struct shimc *c, json_t *request, int timeout_ms, shimc_cb cb, v
 {
     struct call *k = xcalloc(1, sizeof *k);
     *k = (struct call){.c = c, .id = ++c->next_id, .cb = cb, .arg = arg};
-    json_object_set_new(request, "id", json_integer(k->id));
+    json_set_int(request, "id", k->id);
     list_append(&c->calls, &k->link);
     k->deadline = loop_timer_start(c->loop, (uint64_t)timeout_ms, 0, on_deadline, k);
     if (c->down)
@@ -259,10 +258,7 @@ static void on_hello(void *arg, const struct err *e, json_t *reply)
             lose(c, e->msg);
         return;
     }
-    size_t i;
-    json_t *model;
-    json_array_foreach(json_object_get(reply, "kernels"), i, model)
-    {
+    json_foreach_item(model, json_object_get(reply, "kernels")) {
         if (c->closed)
             return;
         if (c->ops->changed)
@@ -307,8 +303,9 @@ static json_t *unattended_options(const struct shimc_conf *shim)
 {
     const struct conf *c = shim->lend;
     bool is_daemon = !shim->role || !strcmp(shim->role, "daemon");
-    return json_pack("{s:b,s:s,s:I,s:o*}", "auto_continue", c->auto_continue, "notify_command",
-                     c->notify_command, "notify_after_s", (json_int_t)c->notify_after, "standby",
+    return json_pack("{s:b,s:b,s:s,s:I,s:o*}", "auto_continue", c->auto_continue, "peers",
+                     !strncmp(c->meta, "etcd:", 5), "notify_command", c->notify_command,
+                     "notify_after_s", (json_int_t)c->notify_after, "standby",
                      is_daemon && shimc_has_standby(c) ? describe_standby(shim) : NULL);
 }
 
@@ -343,10 +340,10 @@ int shimc_open(uv_loop_t *loop, const struct shimc_conf *conf, const struct shim
     json_t *hello = json_pack("{s:s, s:i, s:s}", "op", "hello", "version", PROTOCOL, "role",
                               conf->role ? conf->role : "daemon");
     if (!conf->role || strcmp(conf->role, "guest") != 0)
-        json_object_set_new(hello, "grace_s", json_integer(conf->grace_s));
+        json_set_int(hello, "grace_s", conf->grace_s);
     if (!conf->role || !strcmp(conf->role, "daemon")) {
-        json_object_set_new(hello, "sleep_s", json_integer(conf->sleep_s));
-        json_object_set_new(hello, "reclaim_s", json_integer(conf->reclaim_s));
+        json_set_int(hello, "sleep_s", conf->sleep_s);
+        json_set_int(hello, "reclaim_s", conf->reclaim_s);
     }
     if (conf->lend) {
         json_object_set_new(hello, "lend", lend_options(conf->lend));

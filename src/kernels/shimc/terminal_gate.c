@@ -34,7 +34,7 @@ json_t *terminal_gate_environment(const json_t *devices, const char *name)
                   sys.env(SERVER_DEVICES_ENV) ? sys.env(SERVER_DEVICES_ENV) : sys.env(VISIBLE_ENV));
     for (size_t i = 0; i < COUNTOF(gate_defaults); i++)
         if (!sys.env(gate_defaults[i].name))
-            json_object_set_new(env, gate_defaults[i].name, json_string(gate_defaults[i].value));
+            json_set_str(env, gate_defaults[i].name, gate_defaults[i].value);
     return env;
 }
 

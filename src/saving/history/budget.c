@@ -91,8 +91,10 @@ static int admit_notebook(struct ledger *l, const struct notebook *nb, bool is_l
 {
     struct budget_plan *p = l->plan;
     uint64_t limit = l->forced, before = l->total;
-    if (nb->rank == RANK_REMOVED || (nb->items->is_overdue && !is_last))
+    if (nb->rank == RANK_REMOVED)
         limit = space_min(limit, p->allowance.budget);
+    else if (nb->items->is_overdue && !is_last)
+        limit = space_min(limit, p->allowance.whole_budget);
     if (nb->rank == RANK_CLOSED && p->spares_closed)
         limit = SPACE_UNLIMITED;
     int fits = 1;

@@ -3,7 +3,8 @@
  *
  * A closed notebook goes only if a refused save needs the space, or if it is beyond the budget and
  * `is_overdue`. In the second case the most recent one stays. With a mirror, the budget applies to
- * the mirror. Any thread; calls block on the disk.
+ * the mirror. A recent unfinished run is kept unless the refused save is a savepoint; see
+ * rank_of_latest() in retention.c. Any thread; calls block on the disk.
  */
 #ifndef REITOS_HISTORY_BUDGET_H
 #define REITOS_HISTORY_BUDGET_H
@@ -17,6 +18,7 @@ struct budget_plan {
     struct allowance allowance;
     uint64_t used;      /* bytes on disk */
     uint64_t wanted;    /* bytes of a save that was refused; 0: none */
+    bool is_savepoint;  /* that save is one, so unfinished runs may make way for it */
     bool is_full;       /* the disk or the quota has refused a save */
     bool spares_closed; /* the user of the refused save has yet to see the warning */
     /* Results. */

@@ -47,7 +47,7 @@ void budget_warnings_add(json_t *warnings, const char *data, json_t *at_risk)
     json_object_foreach(at_risk, lineage, value)
     {
         if (!json_object_get(warnings, lineage))
-            json_object_set_new(warnings, lineage, json_integer(sys.wall_us()));
+            json_set_int(warnings, lineage, sys.wall_us());
     }
     if (json_object_size(warnings) != before)
         save(warnings, data);

@@ -301,10 +301,12 @@ static void on_timer(void *arg)
         schedule(w, MIRROR_POLL_MS);
 }
 
-void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned)
+void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned, bool is_savepoint)
 {
     if (!w)
         return;
+    if (wanted > w->plan.wanted)
+        w->plan.is_savepoint = is_savepoint;
     w->plan.wanted = space_max(w->plan.wanted, space_min(wanted, SPACE_UNLIMITED));
     w->plan.spares_closed |= wanted && !is_warned;
     schedule(w, 0);
@@ -333,7 +335,7 @@ struct budget_plan budget_watch_begin(struct budget_watch *w)
         plan.spares_closed = true;
     }
     w->plan.wanted = 0;
-    w->plan.is_full = false;
+    w->plan.is_full = w->plan.is_savepoint = false;
     w->lowest_stored = timeline_space_measure(w->conf.store, &plan).stored;
     w->warning_sent &= !w->plan.spares_closed;
     w->plan.spares_closed = false;

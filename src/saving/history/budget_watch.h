@@ -36,7 +36,7 @@ void budget_watch_measure(struct budget_watch *w);
 uint64_t budget_watch_undo_budget(struct budget_watch *w);
 /* Prunes soon if that is due. `wanted`: the bytes of a save that was refused, or 0. Unless its
  * user `is_warned`, closed notebooks stay, and the warning is sent if they are in the way. */
-void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned);
+void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned, bool is_savepoint);
 /* A stream begins. If it fails or is abandoned beside another save, its pieces stay as garbage. */
 void budget_watch_note_stream(struct budget_watch *w);
 /* The disk or quota refused a save. Collects such garbage soon, and prunes the timelines. */

@@ -65,7 +65,7 @@ json_t *child_runs_find_parents(const struct meta_kv *files, size_t count)
         if (!parent)
             parent = find_script(n->file.path, lineages_by_path);
         if (parent)
-            json_object_set_new(parents, n->lineage, json_string(parent));
+            json_set_str(parents, n->lineage, parent);
     }
     notebook_index_free(&index);
     return parents;

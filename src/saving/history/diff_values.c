@@ -21,7 +21,7 @@ static void annotate(struct graph *g, json_t *variables, const char *key, bool c
             continue;
         struct label label = summary_of_variable(g, (uint32_t)(found - g->names.list), changed);
         if (*label.text)
-            json_object_set_new(variable, key, json_string(label.text));
+            json_set_str(variable, key, label.text);
     }
 }
 

@@ -290,7 +290,7 @@ static void write_unlinked(struct forgetting *g)
             add(&c, &g->records[i], version_ref_text(&g->v[i]));
     add(&c, &g->records[g->n], json_text(g->family));
     for (size_t i = g->n + 1; i < g->nrecords; i++) {
-        json_object_set_new(g->kernels[i], "head", json_integer((json_int_t)up));
+        json_set_int(g->kernels[i], "head", (json_int_t)up);
         add(&c, &g->records[i], json_text(g->kernels[i]));
     }
     write_all(g, &c);
@@ -370,7 +370,7 @@ static void forget_version(struct forgetting *g)
 static void blank(json_t *record)
 {
     json_t *cell = json_object_get(record, "cell");
-    json_object_set_new(cell, "source", json_string(""));
+    json_set_str(cell, "source", "");
     json_object_del(cell, "error");
     json_object_del(cell, "error_code");
     json_object_del(record, "notes");

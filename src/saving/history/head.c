@@ -166,7 +166,8 @@ void heads_track(struct lineages *ls)
         track(head);
 }
 
-void head_set_text(char **to, const char *text)
+/* Replaces the heap string *to with a copy of `text`, which may be NULL. */
+static void head_set_text(char **to, const char *text)
 {
     free(*to);
     *to = text ? xstrdup(text) : NULL;
@@ -232,7 +233,7 @@ void heads_named(struct lineages *ls, const char *lineage, const char *kind, con
         if (!h->loaded || strcmp(h->id, lineage) != 0)
             continue;
         if (number)
-            json_object_set_new(names, name, json_integer((json_int_t)number));
+            json_set_int(names, name, (json_int_t)number);
         else
             json_object_del(names, name);
     }
@@ -378,7 +379,7 @@ static void drop(struct head *h)
 {
     if (h->ended && h->kernels.value) {
         h->ended = 0;
-        json_object_set_new(h->kernels.value, "ended", json_true());
+        json_set_bool(h->kernels.value, "ended", true);
         write_kernel(h, on_end_written, NULL);
     } else {
         head_free(h);
@@ -655,7 +656,7 @@ static void take_try(struct taking *t)
     struct head *h = t->h;
     json_decref(t->record);
     t->record = json_deep_copy(h->kernels.value);
-    json_object_set_new(t->record, "node", json_string(h->ls->node));
+    json_set_str(t->record, "node", h->ls->node);
     json_object_del(t->record, "taker");
     record_put(h->ls->m, "kernel", h->kernel, t->record, h->kernels.revision, on_took, t);
 }
@@ -715,8 +716,8 @@ void head_reserve(struct head *h, const char *node, head_reserved_cb cb, void *a
     r->record = h->kernels.value ? json_deep_copy(h->kernels.value)
                                  : head_record(h, h->at, h->branch, h->seq, h->covered);
     if (!h->kernels.value)
-        json_object_set_new(r->record, "node", json_string(node));
-    json_object_set_new(r->record, "taker", json_string(h->ls->node));
+        json_set_str(r->record, "node", node);
+    json_set_str(r->record, "taker", h->ls->node);
     autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
     autofree char *key = record_key("kernel", h->kernel), *text = json_text(r->record);
     autofree char *nkey = record_key("notebook", h->path ? h->path : "");
@@ -758,7 +759,7 @@ void head_covered(struct head *h, uint64_t seq, void (*done)(void *arg), void *a
         return;
     }
     h->covered = 1;
-    json_object_set_new(h->kernels.value, "covered", json_true());
+    json_set_bool(h->kernels.value, "covered", true);
     write_kernel(h, done, arg);
 }
 

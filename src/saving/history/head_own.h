@@ -40,8 +40,6 @@ struct head {
     } run;                  /* last_run.c */
 };
 
-/* Replaces the heap string *to with a copy of `text`, which may be NULL. */
-void head_set_text(char **to, const char *text);
 /* Takes the head's version, autosave and branch from a kernel's record. */
 void head_read_position(struct head *h, const json_t *record);
 /* The value of kernel/<id>. New reference. */

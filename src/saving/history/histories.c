@@ -95,8 +95,8 @@ static void on_measured(void *arg)
         qsort(j->list, j->count, sizeof *j->list, largest_first);
     for (size_t i = 0; i < j->count; i++) {
         const struct history *h = &j->list[i];
-        json_object_set_new(h->row, "versions", json_integer((json_int_t)h->count));
-        json_object_set_new(h->row, "last_saved", json_string(sys_time_iso(h->last_us, time)));
+        json_set_int(h->row, "versions", (json_int_t)h->count);
+        json_set_str(h->row, "last_saved", sys_time_iso(h->last_us, time));
         json_object_set_new(h->row, "bytes",
                             h->damaged ? json_null() : json_integer((json_int_t)h->bytes));
         json_array_append(answer, h->row);
@@ -237,7 +237,7 @@ static json_t *add_kernel(struct job *j, const struct meta_kv *kv, const json_t 
     const struct lineages *ls = j->conf.lineages;
     json_t *row = json_object_get(j->rows, json_get_str(value, "lineage", ""));
     if (row && ls->ops && ls->ops->lives(ls->arg, kv->key + strlen("kernel/")))
-        json_object_set_new(row, "in_use", json_true());
+        json_set_bool(row, "in_use", true);
     if (row && json_get_str(value, "path", NULL))
         json_object_set(row, "path", json_object_get(value, "path"));
     return row;
@@ -247,8 +247,8 @@ static json_t *add_path(struct job *j, const struct meta_kv *kv, const json_t *v
 {
     json_t *row = json_object_get(j->rows, json_get_str(value, "lineage", ""));
     if (row) {
-        json_object_set_new(row, "path", json_string(kv->key + strlen("notebook/")));
-        json_object_set_new(row, "status", json_string("present"));
+        json_set_str(row, "path", kv->key + strlen("notebook/"));
+        json_set_str(row, "status", "present");
     }
     return row;
 }
@@ -258,9 +258,9 @@ static json_t *add_lineage(struct job *j, const struct meta_kv *kv, const json_t
     json_t *row = json_object_get(j->rows, kv->key + strlen("lineage/"));
     size_t tags = json_object_size(json_object_get(value, "tags"));
     if (row)
-        json_object_set_new(row, "tags", json_integer((json_int_t)tags));
+        json_set_int(row, "tags", (json_int_t)tags);
     if (row && json_object_get(value, "deleted"))
-        json_object_set_new(row, "status", json_string("deleted"));
+        json_set_str(row, "status", "deleted");
     return row;
 }
 
@@ -308,11 +308,11 @@ static void on_file_records(void *arg, int rc, const struct meta_kv *kv, size_t 
     const char *child;
     json_t *parent;
     j->targets = json_object();
-    json_object_set_new(j->targets, j->lineage, json_true());
+    json_set_bool(j->targets, j->lineage, true);
     json_object_foreach(parents, child, parent)
     {
         if (!strcmp(json_string_value(parent), j->lineage))
-            json_object_set_new(j->targets, child, json_true());
+            json_set_bool(j->targets, child, true);
     }
     meta_get(j->conf.lineages->m, stages[0].prefix, 1, on_records, j);
 }

@@ -5,8 +5,7 @@
  * Nothing is deleted, so a checkout still gives what is left of the damaged version.
  *
  * Only ancestors that are wholly on this machine or in its mirror count. With a mirror, the merge
- * (mirror/versions.c) deals with versions that lack some variables. Damage inside a mapped array is
- * found later, by history/statecheck.h.
+ * (mirror/versions.c) deals with versions that lack some variables.
  */
 #ifndef REITOS_HISTORY_INTACT_H
 #define REITOS_HISTORY_INTACT_H

@@ -77,11 +77,11 @@ static bool is_about(const json_t *run, const struct head *h)
 
 static void set_end(json_t *run, const char *cause, int64_t cell, int64_t last_cell)
 {
-    json_object_set_new(run, "ended", json_string(cause));
+    json_set_str(run, "ended", cause);
     if (cell > 0)
-        json_object_set_new(run, "cell", json_integer(cell));
+        json_set_int(run, "cell", cell);
     if (last_cell > 0)
-        json_object_set_new(run, "last_cell", json_integer(last_cell));
+        json_set_int(run, "last_cell", last_cell);
 }
 
 static json_t *make_run(const struct head *h, uint64_t version, bool covered, int64_t time_us)
@@ -90,9 +90,9 @@ static json_t *make_run(const struct head *h, uint64_t version, bool covered, in
     json_t *run = json_pack("{s:s,s:I,s:b,s:I,s:s,s:b}", "kernel", h->kernel, "version",
                             (json_int_t)version, "covered", covered, "time", (json_int_t)time_us,
                             "boot", place->boot, "job", place->in_job);
-    json_object_set_new(run, "host", json_string(place->host)); /* omitted unless it is UTF-8 */
+    json_set_str(run, "host", place->host); /* omitted unless it is UTF-8 */
     if (h->run.damaged)
-        json_object_set_new(run, "damaged", json_integer((json_int_t)h->run.damaged));
+        json_set_int(run, "damaged", (json_int_t)h->run.damaged);
     if (*h->run.cause)
         set_end(run, h->run.cause, h->run.cell, h->run.last_cell);
     return run;
@@ -133,7 +133,7 @@ void last_run_plan(struct head *h, json_t *record, uint64_t version, bool covere
     json_t *run = make_run(h, version, covered, time_us);
     if (displaces) {
         json_object_set(run, "rival", json_object_get(before, "version"));
-        json_object_set_new(run, "rival_of", json_string(h->kernel));
+        json_set_str(run, "rival_of", h->kernel);
     } else if (!strcmp(json_get_str(before, "rival_of", ""), h->kernel)) {
         copy_rival(run, before);
     }
@@ -204,7 +204,7 @@ static bool apply_update(const struct update *u, json_t *record)
         return false;
     set_end(run, u->cause, u->cell, h->run.last_cell);
     if ((uint64_t)json_get_int(run, "version", 0) == h->at)
-        json_object_set_new(run, "covered", json_boolean(h->covered));
+        json_set_bool(run, "covered", h->covered);
     return true;
 }
 
@@ -346,7 +346,7 @@ static void on_file_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
     struct reading *r = arg;
     struct record file = {0};
     if (record_read(&file, rc, kv, n, NULL) == 0 && json_get_bool(file.value, "doubtful", 0))
-        json_object_set_new(r->run, "doubtful", json_true());
+        json_set_bool(r->run, "doubtful", true);
     record_free(&file);
     finish_reading(r, NULL);
 }
@@ -359,7 +359,7 @@ static void on_kernel_read(void *arg, int rc, const struct meta_kv *kv, size_t n
     struct record kernel = {0};
     if (record_read(&kernel, rc, kv, n, NULL) == 0 && json_get_bool(kernel.value, "covered", 0) &&
         json_get_int(kernel.value, "head", 0) == json_get_int(r->run, "version", 0))
-        json_object_set_new(r->run, "covered", json_true());
+        json_set_bool(r->run, "covered", true);
     record_free(&kernel);
     if (!r->h->ls->notebooks) { /* known by path; only an offline command wrote such a record */
         finish_reading(r, NULL);

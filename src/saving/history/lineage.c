@@ -125,15 +125,15 @@ char *version_ref_text(const struct version_ref *v)
         json_pack("{s:s,s:I,s:I}", "chunk", chunk_id_text(&v->body, chunk), "parent",
                   (json_int_t)v->parent, "time", (json_int_t)v->time_us);
     if (v->keep)
-        json_object_set_new(record, "keep", json_true());
+        json_set_bool(record, "keep", true);
     if (v->gap)
-        json_object_set_new(record, "gap", json_true());
+        json_set_bool(record, "gap", true);
     if (v->coalesced)
-        json_object_set_new(record, "coalesced", json_true());
+        json_set_bool(record, "coalesced", true);
     if (v->autosave)
-        json_object_set_new(record, "autosave", json_true());
+        json_set_bool(record, "autosave", true);
     if (v->lost)
-        json_object_set_new(record, "lost", json_true());
+        json_set_bool(record, "lost", true);
     return json_text(record);
 }
 
@@ -271,7 +271,7 @@ static void on_naming_read(void *arg, int rc, const struct meta_kv *kv, size_t n
         return;
     }
     if (g->number)
-        json_object_set_new(names, g->name, json_integer((json_int_t)g->number));
+        json_set_int(names, g->name, (json_int_t)g->number);
     else
         json_object_del(names, g->name);
     autofree char *text = json_text(g->r.value);

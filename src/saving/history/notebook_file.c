@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/crypto.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 
 #define READ_MAX ((size_t)16 << 20)
 #define HASH_DIGITS 12
@@ -116,8 +117,8 @@ size_t notebook_hashes_shared(const json_t *a, const json_t *b)
 static bool is_boilerplate(const char *source)
 {
     for (const char *line = source; *(line += strspn(line, " \t\r\n"));) {
-        if (!strchr("#%!", *line) && strncmp(line, "import ", 7) != 0 &&
-            strncmp(line, "from ", 5) != 0)
+        if (!strchr("#%!", *line) && !text_starts_with(line, "import ") &&
+            !text_starts_with(line, "from "))
             return false;
         line += strcspn(line, "\n");
     }

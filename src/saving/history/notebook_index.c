@@ -115,11 +115,11 @@ char *notebook_entry_text(const struct notebook_index *x, const struct notebook_
         (json_int_t)f->mtime_ns, "ids", f->ids, "sources", f->sources);
     json_object_set_new(v, "former", encode_path(n->former));
     if (n->shared) {
-        json_object_set_new(v, "shared", json_string(n->shared));
-        json_object_set_new(v, "shared_time", json_integer(n->shared_us));
+        json_set_str(v, "shared", n->shared);
+        json_set_int(v, "shared_time", n->shared_us);
     }
     if (n->doubtful)
-        json_object_set_new(v, "doubtful", json_true());
+        json_set_bool(v, "doubtful", true);
     return json_text(v);
 }
 

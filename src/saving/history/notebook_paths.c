@@ -151,7 +151,7 @@ static void on_deletion(void *arg, int rc, const struct meta_kv *kv, size_t n)
     struct deletion *d = arg;
     struct record r = {0};
     if (record_read(&r, rc, kv, n, NULL) == 0 && r.value) {
-        json_object_set_new(r.value, "deleted", json_integer(sys.wall_us()));
+        json_set_int(r.value, "deleted", sys.wall_us());
         autofree char *text = json_text(r.value);
         struct meta_change c[] = {{d->lineage, text, strlen(text), r.revision},
                                   {d->notebook, NULL, 0, d->revision}};

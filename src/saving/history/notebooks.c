@@ -148,7 +148,7 @@ static void on_mark_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
     } else {
         json_object_del(r.value, "deleted");
         if (deleted)
-            json_object_set_new(r.value, "deleted", json_integer(sys.wall_us()));
+            json_set_int(r.value, "deleted", sys.wall_us());
         autofree char *text = json_text(r.value);
         meta_put(m->op->ls->m, kv->key, text, strlen(text), r.revision, on_marked, m);
     }

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/json.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "history/head_own.h"
 #include "history/last_run.h"
@@ -83,9 +84,9 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (n > 0)
         pairing_advance(&h->ls->pairing, kv[n - 1].revision);
     for (size_t i = 0; i < n; i++) {
-        if (!strncmp(kv[i].key, "lineage/", 8))
+        if (text_starts_with(kv[i].key, "lineage/"))
             h->lineages.revision = kv[i].revision;
-        else if (!strncmp(kv[i].key, "kernel/", 7))
+        else if (text_starts_with(kv[i].key, "kernel/"))
             h->kernels.revision = kv[i].revision;
     }
     json_decref(h->lineages.value);
@@ -118,7 +119,7 @@ static void plan_autosave_names(struct publish *p)
     {
         json_object_del(names, name);
         if (json_is_true(assigned) && (p->flags & PUBLISH_AUTOSAVE))
-            json_object_set_new(names, name, json_integer((json_int_t)p->number));
+            json_set_int(names, name, (json_int_t)p->number);
     }
     while (json_object_size(names) > AUTOSAVES_MAX)
         record_remove_oldest(names);
@@ -133,7 +134,7 @@ static void plan_new_head(struct publish *p)
         p->branch = xstrdup(h->branch);
     else
         p->branch = xasprintf("run-%llu", (unsigned long long)p->number);
-    json_object_set_new(branches, p->branch, json_integer((json_int_t)p->number));
+    json_set_int(branches, p->branch, (json_int_t)p->number);
     p->kernel = head_record(h, p->number, p->branch, p->seq, p->flags & PUBLISH_COVERED);
 }
 
@@ -145,21 +146,21 @@ static void plan(struct publish *p)
     p->lineage = json_deep_copy(h->lineages.value);
     p->revives = json_object_del(p->lineage, "deleted") == 0;
     p->number = (uint64_t)json_get_int(p->lineage, "next", 1);
-    json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
+    json_set_int(p->lineage, "next", (json_int_t)p->number + 1);
     if (h->path)
         json_object_del(p->lineage, "transient");
     else if (p->number == 1)
-        json_object_set_new(p->lineage, "transient", json_true());
+        json_set_bool(p->lineage, "transient", true);
     json_object_del(p->lineage, "evicted");
     if (!json_object_get(p->lineage, "budget_since"))
-        json_object_set_new(p->lineage, "budget_since", json_integer(sys.wall_us()));
+        json_set_int(p->lineage, "budget_since", sys.wall_us());
     plan_autosave_names(p);
     json_decref(p->unwitnessed);
     p->unwitnessed = witnesses_apply_save(p->lineage, p->save);
     timeline_apply_save(p->lineage, p->save, p->number, sys.wall_us());
     if (p->flags & PUBLISH_AUTOSAVE) {
         p->kernel = head_record(h, h->at, h->branch, p->seq, h->covered);
-        json_object_set_new(p->kernel, "autosave", json_integer((json_int_t)p->number));
+        json_set_int(p->kernel, "autosave", (json_int_t)p->number);
     } else {
         plan_new_head(p);
     }
@@ -179,10 +180,9 @@ json_t *head_origin(const struct head *h, const json_t *save)
                                json_object_get(save, "autosaves"));
     json_object_set(origin, "timeline", json_object_get(save, "timeline"));
     json_object_set(origin, "script", json_object_get(save, "script"));
-    json_object_set_new(origin, "notebook",
-                        json_string(file ? file : h->path)); /* if it is UTF-8 */
+    json_set_str(origin, "notebook", file ? file : h->path); /* if it is UTF-8 */
     if (!h->ls->notebooks)
-        json_object_set_new(origin, "by_path", json_true());
+        json_set_bool(origin, "by_path", true);
     if (h->run.tracked)
         json_object_update_new(origin,
                                json_pack("{s:b,s:s}", "interactive", 1, "kernel", h->kernel));

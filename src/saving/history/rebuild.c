@@ -50,7 +50,7 @@ struct family { /* the items of one lineage */
 static void put(struct rebuild *r, const char *kind, const char *name, const json_t *value)
 {
     autofree char *key = record_key(kind, name), *text = json_text(value);
-    json_object_set_new(r->texts, key, json_string(text));
+    json_set_str(r->texts, key, text);
 }
 
 static json_t *get(const struct rebuild *r, const char *kind, const char *name)
@@ -113,8 +113,8 @@ static void add_item(struct rebuild *r, struct item *item)
 {
     char chunk[CHUNK_ID_TEXT];
     autofree char *key = origin_key(item->origin);
-    json_object_set_new(r->seen, chunk_id_text(&item->v.body, chunk), json_true());
-    json_object_set_new(r->seen, key, json_true());
+    json_set_bool(r->seen, chunk_id_text(&item->v.body, chunk), true);
+    json_set_bool(r->seen, key, true);
     item->order_us = json_get_int(item->origin, "time", item->v.time_us);
     ARRAY_APPEND(r->items, r->count, *item);
 }
@@ -167,7 +167,7 @@ static void drop_remnants(struct rebuild *r)
         struct item *item = &r->items[i];
         bool is_remnant = !item->is_indexed && !item->is_whole;
         if (!is_remnant)
-            json_object_set_new(has_later, item->lineage, json_true());
+            json_set_bool(has_later, item->lineage, true);
         if (is_remnant && json_object_get(has_later, item->lineage))
             item_free(item);
         else
@@ -221,10 +221,10 @@ static size_t index_versions(struct rebuild *r, const struct family *f)
         assert(item->v.parent < item->v.number);
         autofree char *key = version_key(item->lineage, item->v.number);
         autofree char *text = version_ref_text(&item->v);
-        json_object_set_new(r->texts, key, json_string(text));
+        json_set_str(r->texts, key, text);
         added++;
     }
-    json_object_set_new(f->record, "next", json_integer(next));
+    json_set_int(f->record, "next", next);
     return added;
 }
 
@@ -242,7 +242,7 @@ static void name_tips(const struct family *f)
     json_object_foreach(branches, branch, number)
     {
         autofree char *name = run_name((uint64_t)json_integer_value(number));
-        json_object_set_new(reached, name, json_true());
+        json_set_bool(reached, name, true);
     }
     for (size_t i = f->count; i-- > 0;) {
         const struct version_ref *v = &f->items[i].v;
@@ -250,8 +250,8 @@ static void name_tips(const struct family *f)
         if (v->autosave)
             continue;
         if (!json_object_get(reached, name) && !json_object_get(branches, name))
-            json_object_set_new(branches, name, json_integer((json_int_t)v->number));
-        json_object_set_new(reached, parent, json_true());
+            json_set_int(branches, name, (json_int_t)v->number);
+        json_set_bool(reached, parent, true);
     }
 }
 
@@ -268,7 +268,7 @@ static void name_autosaves(const struct family *f)
         {
             json_object_del(names, name);
             if (json_is_true(assigned) && item->v.autosave)
-                json_object_set_new(names, name, json_integer((json_int_t)item->v.number));
+                json_set_int(names, name, (json_int_t)item->v.number);
         }
         timeline_apply_save(f->record, item->origin, item->v.number, item->v.time_us);
     }
@@ -294,7 +294,7 @@ static bool update_last_run(struct rebuild *r, const struct family *f)
     if (!own)
         own = json_pack("{s:s}", "lineage", last->lineage);
     if (*kernel && !strcmp(json_get_str(own, "lineage", ""), last->lineage)) {
-        json_object_set_new(own, "head", json_integer(head));
+        json_set_int(own, "head", head);
         json_object_del(own, "autosave");
         json_object_del(own, "covered");
         put(r, "kernel", kernel, own);
@@ -399,13 +399,13 @@ static void attach_files(struct rebuild *r, const struct family *families, size_
         autofree char *file = record_key("file", x.entries[i]->lineage);
         autofree char *text = notebook_entry_text(&x, x.entries[i]);
         if (x.entries[i]->dirty)
-            json_object_set_new(r->texts, file, json_string(text));
+            json_set_str(r->texts, file, text);
     }
     size_t i;
     json_array_foreach(r->report, i, value)
     {
         const struct notebook_entry *n = notebook_index_get(&x, json_get_str(value, "lineage", ""));
-        json_object_set_new(value, "attached", json_boolean(n && n->state == NOTEBOOK_PRESENT));
+        json_set_bool(value, "attached", n && n->state == NOTEBOOK_PRESENT);
     }
     notebook_index_free(&x);
 }
@@ -423,7 +423,7 @@ static void attach_path(struct rebuild *r, const struct family *f)
         put(r, "notebook", path, own);
     json_foreach_item(row, r->report)
         if (!strcmp(json_get_str(row, "lineage", ""), lineage))
-            json_object_set_new(row, "attached", json_boolean(is_attached));
+            json_set_bool(row, "attached", is_attached);
 }
 
 /* ---- all ---- */

@@ -129,9 +129,9 @@ static void mark_lost(json_t *texts, const json_t *versions)
     json_foreach_item(version, versions) {
         const char *key = json_get_str(version, "key", "");
         autojson json_t *record = records_parse(texts, key);
-        json_object_set_new(record, "lost", json_true());
+        json_set_bool(record, "lost", true);
         autofree char *text = json_text(record);
-        json_object_set_new(texts, key, json_string(text));
+        json_set_str(texts, key, text);
     }
 }
 

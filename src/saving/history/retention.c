@@ -86,7 +86,7 @@ static json_t *list_at_risk(const struct run *r)
         const char *id = json_string_value(key) + strlen("version/");
         autofree char *lineage = xstrndup(id, strcspn(id, "/"));
         if (!heads_use(r->conf.lineages, lineage))
-            json_object_set_new(at_risk, lineage, json_string(path_of(r, lineage)));
+            json_set_str(at_risk, lineage, path_of(r, lineage));
     }
     return at_risk;
 }
@@ -233,7 +233,7 @@ static void collected(void *arg)
     json_object_foreach(r->names, lineage, record)
     {
         if (!json_object_get(r->used, lineage) && !json_object_get(r->damaged, lineage))
-            json_object_set_new(closed, lineage, json_true());
+            json_set_bool(closed, lineage, true);
     }
     if (r->conf.deleted)
         json_object_update(closed, r->conf.deleted);
@@ -330,7 +330,7 @@ static void count_dropped(struct run *r, const struct version_ref *v)
 {
     char text[CHUNK_ID_TEXT];
     r->dropped++;
-    json_object_set_new(r->pruned, chunk_id_text(&v->body, text), json_true());
+    json_set_bool(r->pruned, chunk_id_text(&v->body, text), true);
 }
 
 /* One transaction for each that goes, with the new parents of its children. */
@@ -486,12 +486,25 @@ static bool has_deleted_notebook(const struct run *r, const struct family *f)
     return has_status(r, f, "deleted");
 }
 
-/* A missing file may have been moved, or be on another git branch. */
+static bool has_recent_savepoint(const struct run *r, const struct family *f)
+{
+    for (size_t i = 0; i < f->n; i++)
+        if (sys.wall_us() - f->v[i].time_us < RETENTION_AUTOSAVE_US &&
+            is_current_autosave(r, f, &f->v[i]))
+            return true;
+    return false;
+}
+
+/* A missing file may have been moved, or be on another git branch. An unfinished run may be waiting
+ * in a queue, so it makes way only for a savepoint: abandoned runs must not leave a new one without
+ * protection. */
 static enum history_rank rank_of_latest(const struct run *r, const struct family *f)
 {
     if (is_open(r, f))
         return RANK_KEPT;
-    return has_deleted_notebook(r, f) ? RANK_REMOVED : RANK_CLOSED;
+    if (has_deleted_notebook(r, f))
+        return RANK_REMOVED;
+    return has_recent_savepoint(r, f) && !r->plan.is_savepoint ? RANK_KEPT : RANK_CLOSED;
 }
 
 static bool has_lasting_name(const json_t *record, uint64_t number)
@@ -573,7 +586,7 @@ static void record_eviction(json_t *record, const struct family *f)
     if (stays(f, json_object_get(json_object_get(record, "last_run"), "version")))
         return;
     json_object_del(record, "last_run");
-    json_object_set_new(record, "evicted", json_integer(sys.wall_us()));
+    json_set_int(record, "evicted", sys.wall_us());
 }
 
 /* Removes the branches of runs whose last state is gone. After a conflict the next pass does it. */
@@ -604,12 +617,9 @@ static void drop_run_branches(struct run *r, const struct family *f, bool evicte
 static void drop_run_kernels(struct run *r, const struct family *f)
 {
     struct meta *m = r->conf.lineages->m;
-    json_t *v;
-    size_t i;
     if (r->conf.lineages->node) /* a node that comes back must still find that its kernel ended */
         return;
-    json_array_foreach(json_object_get(r->heads, f->lineage), i, v)
-    {
+    json_foreach_item(v, json_object_get(r->heads, f->lineage)) {
         if (json_get_bool(v, "lives", 0) || !json_get_int(v, "head", 0) ||
             stays(f, json_object_get(v, "head")))
             continue;
@@ -636,8 +646,7 @@ static void thin_family(struct run *r, struct family *f)
     const char *parent = json_get_str(r->parents, f->lineage, NULL);
     bool has_expired = parent && is_expired_child(r, f, parent);
     if (parent && (!json_object_get(r->names, parent) || is_deleted(r, parent)))
-        json_object_set_new(r->gone, parent,
-                            json_boolean(has_expired && json_get_bool(r->gone, parent, 1)));
+        json_set_bool(r->gone, parent, has_expired && json_get_bool(r->gone, parent, 1));
     if (has_expired || is_deleted(r, f->lineage)) {
         drop_all(r, f);
         return;
@@ -720,7 +729,7 @@ static void add_items(struct run *r, const struct family *f)
     for (size_t i = 0; i < f->n; i++) {
         positions[i] = json_array_size(r->keys);
         if (f->v[i].autosave && !pinned[i]) { /* it goes anyway, and must not displace others */
-            json_object_set_new(r->excess, f->kv[i].key, json_true());
+            json_set_bool(r->excess, f->kv[i].key, true);
             continue;
         }
         bool counts = !kept[i] || (ranks[i] != RANK_KEPT && is_limited);
@@ -770,8 +779,7 @@ static void measure_items(void *arg)
     r->plan.compacts |= must_compact_points(r);
     for (size_t i = 0; i < n; i++)
         if (r->items[i].excess)
-            json_object_set_new(r->excess, json_string_value(json_array_get(r->keys, i)),
-                                json_true());
+            json_set_bool(r->excess, json_string_value(json_array_get(r->keys, i)), true);
 }
 
 static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n);
@@ -795,7 +803,7 @@ static void note_damage(struct run *r, const char *key, const char *lineage)
                  "repair`",
                  "record", key, NULL);
     if (lineage)
-        json_object_set_new(r->damaged, lineage, json_true());
+        json_set_bool(r->damaged, lineage, true);
 }
 
 static void process_family(struct run *r, struct family *f)
@@ -879,7 +887,7 @@ static void on_heads(void *arg, int rc, const struct meta_kv *kv, size_t n)
             json_pack("{s:s,s:I,s:I,s:b}", "key", kv[i].key, "revision", (json_int_t)kv[i].revision,
                       "head", (json_int_t)json_get_int(kernel.value, "head", 0), "lives", lives));
         if (lives)
-            json_object_set_new(r->used, lineage, json_true());
+            json_set_bool(r->used, lineage, true);
     }
     record_free(&kernel);
     if (rc != 0)
@@ -902,7 +910,7 @@ static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n)
             continue;
         }
         json_object_set(r->names, id, lineage.value);
-        json_object_set_new(r->revisions, id, json_integer((json_int_t)lineage.revision));
+        json_set_int(r->revisions, id, (json_int_t)lineage.revision);
     }
     record_free(&lineage);
     if (rc != 0)

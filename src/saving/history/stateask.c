@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "history/diff_values.h"
 #include "history/forget.h"
@@ -40,6 +41,7 @@ struct ask {
     struct version_ref *refs;
     size_t nrefs;
     json_t *answer;
+    struct state_tree_filter pages; /* for names_at() */
     struct stateask_image image;
     struct err e;    /* code 0: none */
     bool no_version; /* is the cause of `e` */
@@ -56,7 +58,7 @@ static void ask_end(struct ask *a)
 {
     int failed = a->e.code < 0;
     if (!failed && is_elsewhere(a))
-        json_object_set_new(a->answer, "other_lineage", json_string(a->lineage));
+        json_set_str(a->answer, "other_lineage", a->lineage);
     autojson json_t *cause =
         a->no_version ? json_pack("{s:s}", "code", STATECODE_NO_VERSION) : NULL;
     a->cb(a->arg, failed ? &a->e : NULL, failed ? cause : a->answer, &a->image);
@@ -174,7 +176,7 @@ static json_t *names_of(const json_t *names, uint64_t number)
 static char *summary(const char *source)
 {
     source += strspn(source, " \t\r\n");
-    if (!strncmp(source, "%%reitos", 8) &&
+    if (text_starts_with(source, "%%reitos") &&
         strchr(source, '\n')) { /* what it needs is not what it does */
         source = strchr(source, '\n');
         source += strspn(source, " \t\r\n");
@@ -217,11 +219,11 @@ static json_t *describe(struct ask *a, const struct version_ref *v, const json_t
     json_object_set(o, "restore", json_object_get(record, "restore"));
     json_object_set(o, "kernel", json_object_get(record, "kernel"));
     if (v->coalesced)
-        json_object_set_new(o, "coalesced", json_true());
+        json_set_bool(o, "coalesced", true);
     json_object_set(o, "includes", json_object_get(record, "includes"));
     json_object_set(o, "autosave", json_object_get(record, "autosave"));
     if (v->autosave && !is_named_in(json_object_get(a->names, "autosaves"), v->number))
-        json_object_set_new(o, "superseded", json_true());
+        json_set_bool(o, "superseded", true);
     return o;
 }
 
@@ -274,7 +276,7 @@ static const char *const kind_names[] = {"", "name", "ambient", "missing"};
 static const char *plain_reason(const struct state_tree_name *n)
 {
     size_t len = n->name_len;
-    int own = !strncmp(n->reason, n->name, len) && !strncmp(n->reason + len, ": ", 2);
+    int own = !strncmp(n->reason, n->name, len) && text_starts_with(n->reason + len, ": ");
     return n->reason + (own ? len + 2 : 0);
 }
 
@@ -283,9 +285,9 @@ static json_t *name_json(const struct state_tree_name *n)
     json_t *o = json_pack("{s:s%,s:s,s:I,s:s}", "name", n->name, n->name_len, "type", n->type,
                           "bytes", (json_int_t)n->bytes, "kind", kind_names[n->kind]);
     if (o && *n->reason)
-        json_object_set_new(o, "reason", json_string(plain_reason(n)));
+        json_set_str(o, "reason", plain_reason(n));
     if (o && version_variable_is_internal(n->name, n->name_len, n->kind == STATE_SEG_MISSING))
-        json_object_set_new(o, "internal", json_true());
+        json_set_bool(o, "internal", true);
     return o;
 }
 
@@ -295,7 +297,7 @@ static int names_at(struct ask *a, const struct version_ref *v, struct state_tre
     int rc = version_get(a->conf.store, &v->body, &body, &a->e);
     if (rc < 0)
         return rc;
-    rc = state_tree_names(a->conf.store, &body.tree, ret, &a->e);
+    rc = state_tree_names_filtered(a->conf.store, &body.tree, &a->pages, ret, &a->e);
     version_free(&body);
     return rc;
 }
@@ -314,8 +316,7 @@ static void do_show(struct ask *a)
         a->answer = describe(a, v, body.record);
         json_object_set_new(a->answer, "names", list);
         json_object_set_new(a->answer, "id", json_sprintf("@%lld", (long long)v->time_us));
-        json_object_set_new(a->answer, "tree",
-                            json_string(chunk_id_text(&body.tree, (char[CHUNK_ID_TEXT]){0})));
+        json_set_str(a->answer, "tree", chunk_id_text(&body.tree, (char[CHUNK_ID_TEXT]){0}));
         json_object_set_new(a->answer, "key_folder", /* for reitos.load() */
                             json_sprintf("%s/../keys", store_path(a->conf.store)));
         json_object_set(a->answer, "cell", json_object_get(body.record, "cell"));
@@ -397,10 +398,7 @@ static int content_at(struct ask *a, const struct version_ref *v, const char *na
 /* "*" stands for any name. */
 static int lists(const json_t *names, const char *name)
 {
-    size_t i;
-    json_t *v;
-    json_array_foreach(names, i, v)
-    {
+    json_foreach_item(v, names) {
         const char *s = json_string_value(v);
         if (s && (!strcmp(s, name) || !strcmp(s, "*")))
             return 1;
@@ -441,7 +439,7 @@ static void tell_why(struct ask *a, const struct version_ref *v, const json_t *r
         json_object_get(record, "includes") && !lists(json_object_get(record, "writes"), name);
     autofree char *said = xasprintf("%s was %s%s%s", name, own ? here : "changed last by ", before,
                                     shared ? ", or by a coalesced cell before it" : "");
-    json_object_set_new(a->answer, "said", json_string(said));
+    json_set_str(a->answer, "said", said);
     if (own)
         json_object_set(a->answer, "cell", json_object_get(record, "cell"));
 }
@@ -482,7 +480,7 @@ static void do_why(struct ask *a)
         now = before;
     }
     a->answer = describe_ref(a, v);
-    json_object_set_new(a->answer, "name", json_string(name));
+    json_set_str(a->answer, "name", name);
     struct version body = {0};
     if (version_get(a->conf.store, &v->body, &body, &a->e) >= 0)
         tell_why(a, v, body.record, name);
@@ -521,7 +519,7 @@ static json_t *describe_cell(struct ask *a, const struct version_ref *v,
     for (size_t i = 0; i < COUNTOF(copied); i++)
         json_object_set(o, copied[i], json_object_get(body.record, copied[i]));
     if (v->gap)
-        json_object_set_new(o, "gap", json_true());
+        json_set_bool(o, "gap", true);
     json_object_set_new(o, "changed", changed);
     json_object_set_new(o, "removed", removed);
     json_object_set_new(o, "missing", missing);
@@ -578,7 +576,7 @@ static void do_cells(struct ask *a)
                         json_object_get(json_object_get(body.record, "cell"), "source"));
         json_object_set(o, "cell_id", json_object_get(body.record, "cell_id"));
         if (a->refs[i].gap)
-            json_object_set_new(o, "gap", json_true());
+            json_set_bool(o, "gap", true);
         json_array_append_new(list, o);
         version_free(&body);
     }
@@ -593,10 +591,8 @@ static void do_sharing(struct ask *a)
     if (!v || names_at(a, v, &l) < 0)
         return;
     autofree unsigned char *marks = xcalloc(l.n + 1, 1);
-    json_t *list = json_array(), *name;
-    size_t k;
-    json_array_foreach(json_object_get(a->question, "names"), k, name)
-    {
+    json_t *list = json_array();
+    json_foreach_item(name, json_object_get(a->question, "names")) {
         struct state_tree_name wanted = {.name = json_string_value(name),
                                          .name_len = json_string_length(name)};
         const struct state_tree_name *n = wanted.name ? state_tree_find(&l, &wanted, 0) : NULL;
@@ -714,9 +710,11 @@ static void work(void *arg)
     struct ask *a = arg;
     const char *what = json_get_str(a->question, "what", "");
     store_use_fallback(a->peers);
+    a->pages.parsed = json_object();
     for (size_t i = 0; i < COUNTOF(questions); i++)
         if (!strcmp(what, questions[i].what))
             questions[i].fn(a);
+    json_decref(STEAL(a->pages.parsed));
     store_use_fallback(NULL);
 }
 
@@ -902,7 +900,7 @@ static bool redirect(struct ask *a, const json_t *record)
     const char *beside = json_get_str(a->question, "beside", ""), *slash = strrchr(beside, '/');
     int folder = is_path && *text != '/' && slash ? (int)(slash - beside) + 1 : 0;
     autofree char *notebook = xasprintf("%.*s%.*s", folder, beside, (int)length, text);
-    json_object_set_new(a->question, a->key, json_string(text + length + 1));
+    json_set_str(a->question, a->key, text + length + 1);
     a->is_redirected = true;
     if (is_path)
         lineage_of_notebook(a->conf.lineages, notebook, on_other_lineage, a);

@@ -23,7 +23,7 @@ static int write_state(struct store *s, const struct chunk_id *body, struct stat
     if (fd < 0)
         rc = err_errno(e, errno, "memory for the state of a kernel");
     else
-        rc = state_tree_map(s, &v.tree, fd, image ? &image->files : NULL, e);
+        rc = state_tree_map(s, &v.tree, NULL, fd, image ? &image->files : NULL, e);
     version_free(&v);
     if (rc >= 0 &&
         fcntl(fd, F_ADD_SEALS, F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK | F_SEAL_SEAL) < 0)

@@ -242,7 +242,7 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
     if (!strcmp(op, "space")) {
         c->wants_space = true;
         budget_watch_check(c->sc->budget, (uint64_t)json_get_int(m, "bytes", 0),
-                           json_get_bool(m, "warned", 0));
+                           json_get_bool(m, "warned", 0), c->has_lost_savepoint);
         return 0;
     }
     if (!strcmp(op, "warned")) {

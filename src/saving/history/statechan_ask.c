@@ -79,7 +79,7 @@ void statechan_start_ask(struct conn *c, struct statejob *j)
     struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages,
                                  c->sc->conf.data};
     const char *other = json_get_str(j->question, "lineage", NULL);
-    json_object_set_new(j->question, "beside", json_string(c->head->path));
+    json_set_str(j->question, "beside", c->head->path);
     if (other)
         stateask(&conf, other, 0, NULL, j->question, on_answer, j);
     else

@@ -55,18 +55,19 @@ struct conn {
     struct list jobs;        /* the first one is at work */
     size_t njobs;
     int working;
-    char *failure;         /* of the last save; NULL when it was published */
-    int alone;             /* no other node has the last version */
-    int64_t deferred_us;   /* since when the kernel has had a deferred save; 0: it has none */
-    struct upload *upload; /* for the next save; NULL: none */
-    int flushing;          /* it has been asked to capture that save */
-    bool wants_space;      /* the budget has refused one of its saves */
-    bool was_full;         /* the disk or the quota has refused one, and none has succeeded since */
-    bool is_local;         /* its last save needs nothing from the mirror */
-    bool is_fetched;       /* a copy of what it needs from there has been started */
-    json_t *mirror;        /* the status that it was last sent; NULL: none */
-    int64_t marked_us;     /* the time in its run mark */
-    struct lag lag;        /* of its saves in the mirror */
+    char *failure;           /* of the last save; NULL when it was published */
+    int alone;               /* no other node has the last version */
+    int64_t deferred_us;     /* since when the kernel has had a deferred save; 0: it has none */
+    struct upload *upload;   /* for the next save; NULL: none */
+    int flushing;            /* it has been asked to capture that save */
+    bool wants_space;        /* the budget has refused one of its saves */
+    bool has_lost_savepoint; /* the last of its saves that failed was a savepoint */
+    bool was_full;     /* the disk or the quota has refused one, and none has succeeded since */
+    bool is_local;     /* its last save needs nothing from the mirror */
+    bool is_fetched;   /* a copy of what it needs from there has been started */
+    json_t *mirror;    /* the status that it was last sent; NULL: none */
+    int64_t marked_us; /* the time in its run mark */
+    struct lag lag;    /* of its saves in the mirror */
 
     struct statejob *parked; /* a save that is not in `jobs` yet; NULL: none */
     uv_poll_t *parked_poll;
@@ -122,8 +123,8 @@ void statechan_start_ask(struct conn *c, struct statejob *j);
 /* These send j->e to the kernel, and end the job. */
 void statechan_fail_save(struct statejob *j);
 void statechan_fail_ask(struct statejob *j);
-/* Verifies a version's arrays, after copying to the local disk what is only in the mirror. */
-void statechan_start_check(struct conn *c, const struct chunk_id *body);
+/* Copies to the local disk, in the background, what a version has only in the mirror. */
+void statechan_start_fetch(struct conn *c, const struct chunk_id *body);
 
 /* ---- statechan_witness.c: witnesses on their way to the metadata store ---- */
 

@@ -24,7 +24,6 @@
 #include "history/last_run.h"
 #include "history/lineage_own.h"
 #include "history/statechan_conn.h"
-#include "history/statecheck.h"
 #include "history/statecodes.h"
 #include "mirror/mirror.h"
 #include "store/remote.h"
@@ -67,6 +66,13 @@ static bool has_home_mirror(const struct conf *o)
     return o && *o->mirror && conf_default_data(&usual, NULL) == 0 && !strcmp(usual, o->mirror);
 }
 
+/* Whether other nodes get this one's saves. */
+static bool is_cluster(const struct statechan_conf *conf)
+{
+    const struct conf *o = conf->options;
+    return conf->needs_replica || (o && (*o->nodes || !strncmp(o->meta, "etcd:", 5)));
+}
+
 #define DEFAULT_WRITE_BUDGET 500000000000LL
 
 /* Returns the bytes that savepoints may write in a day, or 0 if each is to be written. That is the
@@ -79,8 +85,7 @@ static json_int_t write_budget(const struct statechan_conf *conf)
     int64_t setting = space_setting(o->write_budget);
     if (setting != SPACE_AUTO)
         return setting;
-    bool is_cluster = *o->nodes || !strncmp(o->meta, "etcd:", 5);
-    if (*o->mirror || is_cluster || conf->needs_replica)
+    if (*o->mirror || is_cluster(conf))
         return 0;
     return DEFAULT_WRITE_BUDGET;
 }
@@ -94,18 +99,21 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
         "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
-    json_object_set_new(m, "probe", json_true());
-    json_object_set_new(m, "shared_stream", json_true());
-    json_object_set_new(m, "successors", json_true());
+    json_set_bool(m, "probe", true);
+    json_set_bool(m, "shared_stream", true);
+    json_set_bool(m, "successors", true);
     if (remote_of(c->sc->conf.store))
-        json_object_set_new(m, "witnesses", json_true());
-    json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
-    json_object_set_new(m, "write_budget", json_integer(write_budget(&c->sc->conf)));
+        json_set_bool(m, "witnesses", true);
+    json_set_int(m, "autosave_interval", c->sc->conf.autosave_interval_s);
+    json_set_int(m, "write_budget", write_budget(&c->sc->conf));
+    json_set_bool(m, "cluster", is_cluster(&c->sc->conf));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));
     if (needs_container_notice(c->sc->conf.options))
-        json_object_set_new(m, "container_layer", json_true());
+        json_set_bool(m, "container_layer", true);
+    if (c->sc->conf.options && c->sc->conf.options->copy_files)
+        json_object_set_new(m, "copy_files", json_true());
     if (has_home_mirror(c->sc->conf.options))
-        json_object_set_new(m, "home_mirror", json_true());
+        json_set_bool(m, "home_mirror", true);
     if (c->run)
         json_object_set_new(m, "last_run", last_run_describe(c->run));
     c->mirror = mirror_notebook_status(c->sc->conf.store, head_lineage(c->head));
@@ -116,21 +124,20 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
                                json_pack("{s:O*,s:O*}", "time", json_object_get(c->run, "time"),
                                          "ended", json_object_get(c->run, "ended")));
     if (head_evicted_us(c->head))
-        json_object_set_new(m, "evicted", json_integer(head_evicted_us(c->head)));
-    json_object_set_new(m, "undo_budget",
-                        json_integer((json_int_t)budget_watch_undo_budget(c->sc->budget)));
+        json_set_int(m, "evicted", head_evicted_us(c->head));
+    json_set_int(m, "undo_budget", (json_int_t)budget_watch_undo_budget(c->sc->budget));
     budget_watch_note_opened(c->sc->budget, head_lineage(c->head));
     const char *warning = budget_watch_unread_warning(c->sc->budget);
     if (warning)
         json_object_update_new(
             m, json_pack("{s:s,s:s}", "notice", warning, "notice_code", STATECODE_BUDGET_WARNING));
-    json_object_set_new(m, "mismatch", json_string(c->sc->conf.lineages->pairing.problem));
+    json_set_str(m, "mismatch", c->sc->conf.lineages->pairing.problem);
     if (last_run_damaged(c->head))
         json_object_set_new(m, "damaged",
                             json_pack("{s:I,s:I}", "version", (json_int_t)last_run_damaged(c->head),
                                       "fallback_time", (json_int_t)c->fallback_us));
-    json_object_set_new(m, "resumed", json_boolean(c->resume));
-    json_object_set_new(m, "deferred", json_boolean(c->defer && at));
+    json_set_bool(m, "resumed", c->resume);
+    json_set_bool(m, "deferred", c->defer && at);
     statechan_send_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
@@ -357,26 +364,39 @@ static void finish_restore(struct statejob *j, const struct version_ref *earlier
     }
     welcome(c, 0, j);
     if (j->image.files.n > 0)
-        statechan_start_check(c, &j->body);
+        statechan_start_fetch(c, &j->body);
     if ((c->resume || earlier) && head_version(c->head)) /* otherwise the next kernel tries again */
         statechan_check_out(j, head_version(c->head), 0);
     else
         statechan_end_job(c, j);
 }
 
-static void on_checked(void *arg, const char *kernel, json_t *damaged)
+struct fetch {
+    struct statechan *sc;
+    struct chunk_id version;
+};
+
+static void copy_from_mirror(void *arg)
 {
-    struct statechan *sc = arg;
-    sc->checks--;
-    list_foreach_entry(struct conn, c, &sc->conns, link) {
-        if (c->kernel && !strcmp(c->kernel, kernel))
-            statechan_send(c, json_pack("{s:s,s:O}", "op", "checked", "damaged", damaged));
-    }
+    const struct fetch *f = arg;
+    struct err e = {0};
+    if (remote_copy(f->sc->conf.store, &f->version, &e) < 0)
+        log_warn("restored data stays only in the mirror", "reason", e.msg, NULL);
 }
 
-void statechan_start_check(struct conn *c, const struct chunk_id *body)
+static void on_copied(void *arg)
 {
+    autofree struct fetch *f = arg;
+    f->sc->checks--;
+}
+
+void statechan_start_fetch(struct conn *c, const struct chunk_id *body)
+{
+    if (!remote_of(c->sc->conf.store))
+        return;
+    struct fetch *f = xcalloc(1, sizeof *f);
+    *f = (struct fetch){c->sc, *body};
     c->sc->checks++;
     c->is_fetched = true;
-    statecheck(c->sc->conf.loop, c->sc->conf.store, body, c->kernel, on_checked, c->sc);
+    loop_work(c->sc->conf.loop, copy_from_mirror, on_copied, f);
 }

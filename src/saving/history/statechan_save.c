@@ -34,17 +34,19 @@ static void report_result(struct conn *c, const struct statejob *j, const struct
     }
     if (e) {
         log_warn("version not saved", "kernel", c->kernel, "reason", e->msg, NULL);
+        c->has_lost_savepoint = json_get_bool(j->question, "autosave", 0);
         statechan_send(c, json_pack("{s:s,s:I,s:s,s:s?}", "op", "failed", "seq", (json_int_t)j->seq,
                                     "reason", e->msg, "code", j->code));
     } else {
         c->was_full = false;
         c->sc->saved_bytes += j->bytes;
         statechan_mark_run(c);
-        statechan_send(c, json_pack("{s:s,s:I,s:I,s:b,s:I}", "op", "saved", "seq",
+        statechan_send(c, json_pack("{s:s,s:I,s:I,s:b,s:I,s:I}", "op", "saved", "seq",
                                     (json_int_t)j->seq, "version", (json_int_t)n, "alone", c->alone,
-                                    "free", (json_int_t)statechan_free_space(c->sc)));
+                                    "free", (json_int_t)statechan_free_space(c->sc), "bytes",
+                                    (json_int_t)j->bytes));
     }
-    budget_watch_check(c->sc->budget, 0, false);
+    budget_watch_check(c->sc->budget, 0, false, false);
     if (conf->saved)
         conf->saved(conf->arg, c->kernel, n, e ? e->msg : NULL);
 }
@@ -137,7 +139,7 @@ static void on_published(void *arg, const struct err *e, uint64_t version)
     struct conn *c = j->owner;
     c->is_local = !e && !j->needs_mirror;
     if (!e && j->needs_mirror && !c->is_fetched)
-        statechan_start_check(c, &j->body);
+        statechan_start_fetch(c, &j->body);
     if (!e && !j->coalesced)
         lag_note_save(&c->lag, (struct lag_save){sys.wall_us(), sys.mono_us()});
     report_result(c, j, e, version);

@@ -28,7 +28,7 @@ static json_t *find_last_numbers(json_t *texts)
         struct version_ref v;
         autofree char *lineage = survey_read_version(texts, key, &v);
         if (lineage && (int64_t)v.number > json_get_int(last, lineage, 0))
-            json_object_set_new(last, lineage, json_integer((json_int_t)v.number));
+            json_set_int(last, lineage, (json_int_t)v.number);
     }
     return last;
 }

@@ -59,7 +59,7 @@ static void add_point(json_t *lineage, const char *newest, uint64_t number)
         if (is_thinned_by(name, newest))
             json_object_del(names, name);
     }
-    json_object_set_new(names, newest, json_integer((json_int_t)number));
+    json_set_int(names, newest, (json_int_t)number);
     while (json_object_size(names) > TIMELINE_NAMES_MAX)
         record_remove_oldest(names);
 }
@@ -98,7 +98,7 @@ static void note_finished(json_t *lineage, const json_t *save, int64_t now_us)
         if (json_get_bool(save, "script", 0))
             remove_execution(json_object_get(lineage, "timeline"), key);
         else if (has_execution(json_object_get(lineage, "timeline"), key))
-            json_object_set_new(ensure_object(lineage, "finished"), key, json_integer(now_us));
+            json_set_int(ensure_object(lineage, "finished"), key, now_us);
     }
 }
 

@@ -65,7 +65,7 @@ json_t *witnesses_apply_save(json_t *lineage, const json_t *save)
     const char *new_log = json_get_str(save, "undo_log", "");
     const char *new_name = find_new_name(save);
     if (new_name && witness_is_valid_name(new_log))
-        json_object_set_new(kept, new_log, json_string(new_name));
+        json_set_str(kept, new_log, new_name);
     if (json_object_size(kept))
         json_object_set(lineage, "witnessed", kept);
     else

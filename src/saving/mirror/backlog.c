@@ -32,16 +32,13 @@ static void keep_later(struct storage *s, json_t *marks, const char *lineage, in
         return;
     if (known)
         remove_mark(s, lineage, known);
-    json_object_set_new(marks, lineage, json_integer(time_us));
+    json_set_int(marks, lineage, time_us);
 }
 
 void backlog_read(struct storage *s, const struct listing *l, json_t *marks)
 {
-    size_t i;
-    json_t *name;
     json_object_clear(marks);
-    json_array_foreach(l->marks, i, name)
-    {
+    json_foreach_item(name, l->marks) {
         char *dash;
         int64_t time_us = strtoll(json_string_value(name), &dash, 10);
         if (time_us <= 0 || *dash != '-')

@@ -69,9 +69,9 @@ static int on_object(void *arg, const struct s3_item *item, struct err *e)
     if (json_object_size(scan->sizes) + json_object_size(scan->claimed) >= FOLDER_FILES_MAX)
         return err_set(e, ERR_PROTOCOL, "the mirror has too many objects");
     if (claim_parse(item->name, &f))
-        json_object_set_new(scan->claimed, f.name, json_boolean(!claim_is_kept(item->bytes)));
+        json_set_bool(scan->claimed, f.name, !claim_is_kept(item->bytes));
     else if (is_stored_name(item->name))
-        json_object_set_new(scan->sizes, item->name, json_integer((json_int_t)item->bytes));
+        json_set_int(scan->sizes, item->name, (json_int_t)item->bytes);
     return 0;
 }
 
@@ -209,7 +209,7 @@ static int finish(struct storage *s, const struct file *f, int rc, struct err *e
     struct bucket *b = bucket_of(s);
     rc = s3_upload_finish(STEAL(b->upload), rc, e);
     if (rc == 0)
-        json_object_set_new(b->sizes, f->name, json_integer((json_int_t)b->upload_bytes));
+        json_set_int(b->sizes, f->name, (json_int_t)b->upload_bytes);
     else
         b->uploads_us = 0;
     if (rc == ERR_EXISTS || rc == ERR_NOT_FOUND)
@@ -253,17 +253,14 @@ static int restore(struct storage *s, const char *pack, struct err *e)
     if (rc == 0)
         rc = claim_restore(&claims, &f, e);
     if (rc == 0)
-        json_object_set_new(b->claimed, pack, json_false());
+        json_set_bool(b->claimed, pack, false);
     /* A process that cannot write may still read it. */
     return rc == ERR_DENIED || rc == ERR_FULL ? 0 : rc;
 }
 
 static int abort_uploads(struct bucket *b, const char *name, struct err *e)
 {
-    size_t i;
-    json_t *upload;
-    json_array_foreach(json_object_get(b->uploads, name), i, upload)
-    {
+    json_foreach_item(upload, json_object_get(b->uploads, name)) {
         autofree char *key = key_of(b, json_string_value(json_array_get(upload, 0)));
         int rc = s3_delete(b->client, key, json_string_value(json_array_get(upload, 1)), e);
         if (rc < 0 && rc != ERR_DENIED) /* aborting is a permission of its own */

@@ -112,12 +112,9 @@ static bool is_fallback(const struct plan *p, const struct item *it, const json_
 
 static void add_names(json_t *set, const json_t *manifest, const char *field)
 {
-    size_t i;
-    json_t *name;
-    json_array_foreach(json_object_get(manifest, field), i, name)
-    {
+    json_foreach_item(name, json_object_get(manifest, field)) {
         if (json_is_string(name))
-            json_object_set_new(set, json_string_value(name), json_true());
+            json_set_bool(set, json_string_value(name), true);
     }
 }
 
@@ -131,10 +128,7 @@ static struct cost cost_of(const struct plan *p, const struct item *it)
 {
     struct cost cost = {0};
     struct pack_info pack;
-    size_t i;
-    json_t *member;
-    json_array_foreach(json_object_get(it->manifest, "packs"), i, member)
-    {
+    json_foreach_item(member, json_object_get(it->manifest, "packs")) {
         const char *name = json_string_value(member);
         if (json_object_get(p->kept, name) || !catalog_pack(p->view->source->catalog, name, &pack))
             continue;
@@ -231,7 +225,7 @@ json_t *expiry_choose(const struct view *v, const json_t *state, uint64_t budget
         else if (cost.has_erased_data || cost.bytes > allowed)
             it->expires = !must_outlast_uploads(&p, it);
         if (it->expires)
-            json_object_set_new(names, it->file->name, json_true());
+            json_set_bool(names, it->file->name, true);
         else
             allowed = space_left(allowed, keep(&p, it));
     }

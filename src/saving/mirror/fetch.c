@@ -1,6 +1,5 @@
 #include "mirror/fetch.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>

@@ -95,7 +95,7 @@ int64_t manifest_seen(const json_t *manifest, const char *writer)
 void manifest_see(json_t *manifest, const char *writer, int64_t stamp)
 {
     if (stamp > manifest_seen(manifest, writer))
-        json_object_set_new(json_object_get(manifest, "seen"), writer, json_integer(stamp));
+        json_set_int(json_object_get(manifest, "seen"), writer, stamp);
 }
 
 bool manifest_covers(const json_t *manifest, const json_t *record)

@@ -56,7 +56,7 @@ static void reassert(struct merge *m, const char *key)
 static int64_t add_named(void *arg, const char *lineage, int64_t number)
 {
     autofree char *key = versions_key(lineage, number);
-    json_object_set_new(arg, key, json_true());
+    json_set_bool(arg, key, true);
     return number;
 }
 
@@ -103,7 +103,7 @@ static json_t *index_by_time(const struct merge *m, const char *lineage, int64_t
     json_object_foreach(json_object_get(m->versions, lineage), digits, version)
     {
         int64_t number = strtoll(digits, NULL, 10);
-        json_object_set_new(by_time, time_text(version, time), json_integer(number));
+        json_set_int(by_time, time_text(version, time), number);
         if (number >= *ret_next)
             *ret_next = number + 1;
     }
@@ -127,7 +127,7 @@ static void assign_numbers(struct merge *m, const char *lineage, const json_t *v
             next = ours + 1;
         }
         if (ours > 0)
-            json_object_set_new(m->numbers, key, json_integer(ours));
+            json_set_int(m->numbers, key, ours);
     }
 }
 
@@ -140,9 +140,9 @@ static int64_t local_number(void *arg, const char *lineage, int64_t theirs)
 
 static void set_parent(json_t *version, int64_t parent, bool gap)
 {
-    json_object_set_new(version, "parent", json_integer(parent));
+    json_set_int(version, "parent", parent);
     if (gap)
-        json_object_set_new(version, "gap", json_true());
+        json_set_bool(version, "gap", true);
 }
 
 /* Their version with our numbers. Its parent becomes the nearest ancestor that exists here. */
@@ -191,7 +191,7 @@ static void take_version(struct merge *m, const char *lineage, int64_t number, c
     if (!local)
         return;
     autofree char *key = versions_key(lineage, local);
-    json_object_set_new(m->present, key, json_true());
+    json_set_bool(m->present, key, true);
     bool seen = manifest_covers(m->ours, record);
     if (json_object_get(m->records, key) && (seen || !theirs_wins(m, key, record)))
         return;
@@ -225,7 +225,7 @@ static void take_lineage(struct merge *m, const char *key, json_t *value, const 
 
 static void take_other(struct merge *m, const char *key, json_t *record)
 {
-    json_object_set_new(m->present, key, json_true());
+    json_set_bool(m->present, key, true);
     if (manifest_covers(m->ours, record))
         return;
     if (is_live_kernel(m, key) && json_object_get(m->records, key)) {
@@ -344,7 +344,7 @@ static void repair_lineage(struct merge *m, const char *lineage, json_t *version
         return;
     if (!value)
         value = json_pack("{s:{},s:{}}", "branches", "tags");
-    json_object_set_new(value, "next", json_integer(next));
+    json_set_int(value, "next", next);
     set_value(m, key, value, record);
 }
 

@@ -618,7 +618,7 @@ json_t *mirror_status(struct store *s)
     if (m->ends_with_container)
         warning = "The mirror is on this container's own disk, and ends with it.";
     if (warning)
-        json_object_set_new(status, "warning", json_string(warning));
+        json_set_str(status, "warning", warning);
     return status;
 }
 
@@ -654,11 +654,11 @@ json_t *mirror_notebook_status(struct store *s, const char *lineage)
                                "behind", (json_int_t)json_get_int(m->marks, lineage, 0), "orphan",
                                (json_int_t)m->orphan_us, "empty", m->found_no_versions);
     int64_t until_us = json_object_get(m->behind, lineage) ? 0 : m->published_us;
-    json_object_set_new(status, "until", json_integer(until_us));
-    json_object_set_new(status, "full", json_boolean(is_full_for(m, lineage)));
-    json_object_set_new(status, "unread", json_boolean(!m->was_read));
+    json_set_int(status, "until", until_us);
+    json_set_bool(status, "full", is_full_for(m, lineage));
+    json_set_bool(status, "unread", !m->was_read);
     if (m->ends_with_container)
-        json_object_set_new(status, "in_container", json_string(m->source.home));
+        json_set_str(status, "in_container", m->source.home);
     pthread_mutex_unlock(&m->lock);
     return status;
 }

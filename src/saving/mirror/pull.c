@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "mirror/backlog.h"
 #include "mirror/legacy.h"
 #include "mirror/reached.h"
@@ -223,7 +224,7 @@ static void mark_all_notebooks(struct sync *y)
     const char *key;
     json_object_foreach(records, key, record)
     {
-        if (strncmp(key, "lineage/", 8) != 0)
+        if (!text_starts_with(key, "lineage/"))
             continue;
         int64_t time_us = backlog_run_time(records, key + 8);
         if (time_us > 0 && time_us < INT64_MAX)

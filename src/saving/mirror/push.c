@@ -5,6 +5,7 @@
 #include "base/alloc.h"
 #include "base/config/bucket_url.h"
 #include "base/files/cache_space.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "mirror/backlog.h"
 #include "mirror/expiry.h"
@@ -132,7 +133,7 @@ static void mark_behind(struct sync *y, bool failed)
     const char *key;
     json_object_foreach(records, key, record)
     {
-        if (strncmp(key, "lineage/", 8) != 0)
+        if (!text_starts_with(key, "lineage/"))
             continue;
         const char *lineage = key + 8;
         if (json_object_get(y->copied.behind, lineage) || (failed && !is_published(y, record)))
@@ -257,8 +258,8 @@ static int publish(struct sync *y, bool closing, struct err *e)
     manifest_see(state, s->writer, f.stamp);
     json_object_set_new(state, "packs", list_packs(y));
     update_erased(y, false);
-    json_object_set_new(state, "incomplete", json_integer((json_int_t)incomplete));
-    json_object_set_new(state, "closed", json_boolean(is_closed(y, closing)));
+    json_set_int(state, "incomplete", (json_int_t)incomplete);
+    json_set_bool(state, "closed", is_closed(y, closing));
     int rc = source_enter(s, e);
     if (rc < 0)
         return rc;

@@ -12,6 +12,7 @@
 #include "base/alloc.h"
 #include "base/config/private_shim.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "mirror/settings.h"
 
 #define MARKER_KEY "mirror"
@@ -29,8 +30,8 @@ bool replica_includes(const char *key)
 {
     /* Positions in local journals, file hashes that this server has told its clients, its workers,
      * and the identity of its store. */
-    return strncmp(key, "merge/", 6) != 0 && strncmp(key, "pin/", 4) != 0 &&
-           strncmp(key, "node/", 5) != 0 && strcmp(key, MARKER_KEY) != 0 &&
+    return !text_starts_with(key, "merge/") && !text_starts_with(key, "pin/") &&
+           !text_starts_with(key, "node/") && strcmp(key, MARKER_KEY) != 0 &&
            strcmp(key, "identity") != 0;
 }
 
@@ -41,7 +42,7 @@ static void add_kernels(json_t *kernels, const char *runtime)
     const struct dirent *entry;
     while (dir && (entry = readdir(dir)))
         if (entry->d_name[0] != '.')
-            json_object_set_new(kernels, entry->d_name, json_true());
+            json_set_bool(kernels, entry->d_name, true);
     if (dir)
         closedir(dir);
 }
@@ -97,10 +98,10 @@ static void succeed_writer(struct replica *r)
         json_object_set_new(r->state, "ended", json_object());
     json_t *ended = json_object_get(r->state, "ended");
     if (strcmp(previous, r->source->writer) != 0)
-        json_object_set_new(ended, previous, json_integer(source_stamp(r->source)));
+        json_set_int(ended, previous, source_stamp(r->source));
     while (json_object_size(ended) > ENDED_MAX)
         json_object_del(ended, json_object_iter_key(json_object_iter(ended)));
-    json_object_set_new(r->state, "writer", json_string(r->source->writer));
+    json_set_str(r->state, "writer", r->source->writer);
 }
 
 static void on_marker(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -189,7 +190,7 @@ static void on_records(void *arg, int rc, const struct meta_kv *kv, size_t n)
                        mrecord_new(r->source->writer, stamp, kv[i].value, kv[i].len)) == 0) {
             r->changed = true; /* only a record that is not UTF-8 is left out */
         }
-        json_object_set_new(r->revisions, kv[i].key, json_integer((json_int_t)kv[i].revision));
+        json_set_int(r->revisions, kv[i].key, (json_int_t)kv[i].revision);
         if ((int64_t)kv[i].revision > revision)
             revision = (int64_t)kv[i].revision;
     }
@@ -197,7 +198,7 @@ static void on_records(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (r->changed)
         manifest_see(r->state, r->source->writer, stamp);
     json_object_set_new(r->state, "records", records);
-    json_object_set_new(r->state, "revision", json_integer(revision));
+    json_set_int(r->state, "revision", revision);
 }
 
 int replica_update(struct replica *r, struct err *e)
@@ -256,7 +257,7 @@ bool replica_has_versions(const struct replica *r)
     json_t *record;
     json_object_foreach(json_object_get(r->state, "records"), key, record)
     {
-        if (!strncmp(key, "version/", 8))
+        if (text_starts_with(key, "version/"))
             return true;
     }
     return false;

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "mirror/merge_own.h"
 
 struct rollback {
@@ -107,7 +108,7 @@ static bool roll_back(struct rollback *r, const char *key)
         return false;
     json_t *run = json_object_get(old, "last_run");
     if (json_is_object(run)) {
-        json_object_set_new(run, "fallback", json_true());
+        json_set_bool(run, "fallback", true);
         json_object_set(now, "last_run", run);
     }
     json_t *autosaves = json_object_get(old, "autosaves");
@@ -131,7 +132,7 @@ size_t rollback_notebooks(json_t *records, const json_t *earlier, const json_t *
     size_t count = 0;
     json_object_foreach(earlier_records, key, record)
     {
-        if (strncmp(key, "lineage/", 8) != 0)
+        if (!text_starts_with(key, "lineage/"))
             continue;
         r.lineage = key + 8;
         count += roll_back(&r, key);

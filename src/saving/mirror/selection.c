@@ -86,7 +86,7 @@ static int copy_if_fits(struct selection *s, struct copier *c, const struct note
         s->deferred |= bytes <= room;
         s->retry_room = space_min(s->retry_room, bytes);
         if (r == nb->current || r == nb->roots)
-            json_object_set_new(s->behind, r->lineage, json_integer((json_int_t)bytes));
+            json_set_int(s->behind, r->lineage, (json_int_t)bytes);
         return 0;
     }
     s->planned += bytes;
@@ -95,7 +95,7 @@ static int copy_if_fits(struct selection *s, struct copier *c, const struct note
     if (whole == 0)
         index_add(&s->damaged, &(struct entry){.id = r->id});
     if (whole > 0 && r == nb->current)
-        json_object_set_new(s->whole, r->lineage, json_true());
+        json_set_bool(s->whole, r->lineage, true);
     return whole;
 }
 

@@ -24,7 +24,7 @@ json_t *settings_read(const char *data)
         autofree char *path = xasprintf("%s/%s", data, settings[i].name);
         autobuf struct buf text = BUF_INIT(SETTING_MAX);
         if (fs_read_path(path, SETTING_MAX, &text, NULL) == 0) /* each one is optional */
-            json_object_set_new(files, settings[i].name, json_string(buf_str(&text)));
+            json_set_str(files, settings[i].name, buf_str(&text));
     }
     return files;
 }
@@ -43,7 +43,7 @@ static void set_edited(json_t *state, const char *name, int64_t time_us)
 {
     if (!json_is_object(json_object_get(state, "edited")))
         json_object_set_new(state, "edited", json_object());
-    json_object_set_new(json_object_get(state, "edited"), name, json_integer(time_us));
+    json_set_int(json_object_get(state, "edited"), name, time_us);
 }
 
 bool settings_update(const char *data, json_t *state)
@@ -81,7 +81,7 @@ int settings_adopt(const char *data, json_t *state, const json_t *theirs, bool i
         int rc = fs_write_path(path, text, strlen(text), 0600, e);
         if (rc < 0)
             return rc;
-        json_object_set_new(json_object_get(state, "files"), name, json_string(text));
+        json_set_str(json_object_get(state, "files"), name, text);
         if (is_later)
             set_edited(state, name, edited_at(theirs, name));
     }

@@ -7,10 +7,7 @@
 
 static bool has_member(const json_t *array, const json_t *wanted)
 {
-    size_t i;
-    json_t *member;
-    json_array_foreach(array, i, member)
-    {
+    json_foreach_item(member, array) {
         if (json_equal(member, wanted))
             return true;
     }
@@ -172,11 +169,9 @@ static int mark_manifests(const struct view *v, struct copier *walk, const json_
 /* Changes only this process's copy of the manifest. Returns how many packs it no longer lists. */
 static int unlist_unneeded(const struct view *v, json_t *manifest, const struct copier *walk)
 {
-    json_t *before = json_object_get(manifest, "packs"), *after = json_array(), *name;
+    json_t *before = json_object_get(manifest, "packs"), *after = json_array();
     struct pack_info p;
-    size_t i;
-    json_array_foreach(before, i, name)
-    {
+    json_foreach_item(name, before) {
         if (!catalog_pack(v->source->catalog, json_string_value(name), &p) || p.mapped ||
             copier_needs(walk, p.number))
             json_array_append(after, name);

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "mirror/merge_own.h"
 
 struct twins {
@@ -22,7 +23,7 @@ static json_t *records_of(const json_t *manifest)
 
 static const char *after_prefix(const char *key, const char *prefix)
 {
-    return strncmp(key, prefix, strlen(prefix)) ? NULL : key + strlen(prefix);
+    return text_starts_with(key, prefix) ? key + strlen(prefix) : NULL;
 }
 
 static bool has_lineage(const json_t *manifest, const char *lineage)
@@ -47,9 +48,9 @@ static void join(struct twins *t, const char *a, const char *b)
     const char *lower = group_of(t, a), *higher = group_of(t, b);
     int order = strcmp(lower, higher);
     if (order < 0)
-        json_object_set_new(t->groups, higher, json_string(lower));
+        json_set_str(t->groups, higher, lower);
     else if (order > 0)
-        json_object_set_new(t->groups, lower, json_string(higher));
+        json_set_str(t->groups, lower, higher);
 }
 
 static void join_recorded(struct twins *t, const json_t *manifest)
@@ -133,7 +134,7 @@ static void find_new_twins(struct twins *t)
             if (!is_same_file(our_file, their_file) ||
                 !strcmp(group_of(t, our_id), group_of(t, their_id)))
                 continue;
-            json_object_set_new(t->found, their_id, json_string(our_id));
+            json_set_str(t->found, their_id, our_id);
             join(t, our_id, their_id);
             break;
         }
@@ -152,7 +153,7 @@ static json_t *own_twins(const struct twins *t, const json_t *manifest, const js
         const char *members[] = {higher, json_string_value(lower)};
         for (size_t i = 0; i < COUNTOF(members); i++)
             if (has_lineage(manifest, members[i]) && !has_lineage(other, members[i]))
-                json_object_set_new(twins, group_of(t, higher), json_string(members[i]));
+                json_set_str(twins, group_of(t, higher), members[i]);
     }
     return twins;
 }
@@ -201,7 +202,7 @@ static void add_renamed(const struct twins *t, const struct merge_context *c, js
     int64_t stamp = is_new ? c->stamp : mrecord_stamp(record);
     if (after_prefix(key, "kernel/")) {
         autojson json_t *value = mrecord_parse(record);
-        json_object_set_new(value, "lineage", json_string(to));
+        json_set_str(value, "lineage", to);
         autofree char *text = json_text(value);
         json_object_set_new(
             records, key,

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "mirror/merge_own.h"
 
 #define DIGITS 10
@@ -16,7 +17,7 @@ char *versions_key(const char *lineage, int64_t number)
 
 char *versions_parse_key(const char *key, int64_t *ret_number)
 {
-    if (strncmp(key, "version/", 8) != 0)
+    if (!text_starts_with(key, "version/"))
         return NULL;
     const char *lineage = key + 8, *slash = strchr(lineage, '/');
     if (!slash || strspn(slash + 1, "0123456789") != DIGITS || slash[1 + DIGITS])
@@ -62,7 +63,7 @@ static void map_field(json_t *object, const char *field, const char *lineage, re
 {
     int64_t number = json_get_int(object, field, 0);
     if (number > 0)
-        json_object_set_new(object, field, json_integer(fn(arg, lineage, number)));
+        json_set_int(object, field, fn(arg, lineage, number));
 }
 
 static void map_names(json_t *names, const char *lineage, reference_fn fn, void *arg)
@@ -80,11 +81,11 @@ static void map_names(json_t *names, const char *lineage, reference_fn fn, void 
 
 void versions_map_references(const char *key, json_t *value, reference_fn fn, void *arg)
 {
-    if (!strncmp(key, "kernel/", 7)) {
+    if (text_starts_with(key, "kernel/")) {
         const char *lineage = json_get_str(value, "lineage", "");
         map_field(value, "head", lineage, fn, arg);
         map_field(value, "autosave", lineage, fn, arg);
-    } else if (!strncmp(key, "lineage/", 8)) {
+    } else if (text_starts_with(key, "lineage/")) {
         for (size_t i = 0; i < COUNTOF(name_kinds); i++)
             map_names(json_object_get(value, name_kinds[i]), key + 8, fn, arg);
         map_field(json_object_get(value, "last_run"), "version", key + 8, fn, arg);
@@ -117,8 +118,8 @@ static void split_name(struct family f, json_t *names, const char *name, int64_t
     bool a_first = time_of(f, a) < time_of(f, b);
     int64_t earlier = a_first ? a : b, later = a_first ? b : a;
     autofree char *other = xasprintf("%s.%06" PRIx64, name, (uint64_t)time_of(f, later) & 0xffffff);
-    json_object_set_new(names, name, json_integer(earlier));
-    json_object_set_new(names, other, json_integer(later));
+    json_set_int(names, name, earlier);
+    json_set_int(names, other, later);
 }
 
 static void unite_name(struct family f, const char *kind, json_t *names, const char *name,
@@ -132,7 +133,7 @@ static void unite_name(struct family f, const char *kind, json_t *names, const c
     bool supersedes = (is_branch && descends_from(f, other, number)) ||
                       (is_autosave && time_of(f, other) > time_of(f, number));
     if (!number || supersedes)
-        json_object_set_new(names, name, json_integer(other));
+        json_set_int(names, name, other);
     else if (!is_autosave)
         split_name(f, names, name, number, other);
 }
@@ -162,7 +163,7 @@ static void unite_runs(struct family f, json_t *winner, const json_t *loser)
     int64_t rival = json_get_int(earlier, "version", 0);
     int64_t shared = common_ancestor(f, rival, json_get_int(later, "version", 0));
     if (rival > 0 && rival != shared && json_get_int(earlier, "time", 0) > time_of(f, shared)) {
-        json_object_set_new(run, "rival", json_integer(rival));
+        json_set_int(run, "rival", rival);
         json_object_set(run, "rival_of", json_object_get(later, "kernel"));
     }
     json_object_set_new(winner, "last_run", run);
@@ -242,8 +243,8 @@ static bool move_back(struct fallback *f, const char *lineage, json_t *object, c
         number = parent_of(f->versions, lineage, number);
     if (number <= 0 || number == damaged)
         return false;
-    json_object_set_new(object, field, json_integer(number));
-    json_object_set_new(object, "covered", json_false());
+    json_set_int(object, field, number);
+    json_set_bool(object, "covered", false);
     return true;
 }
 
@@ -251,9 +252,9 @@ bool versions_fall_back(const json_t *versions, const char *key, json_t *value,
                         const struct merge_context *c)
 {
     struct fallback f = {versions, c};
-    if (!strncmp(key, "kernel/", 7))
+    if (text_starts_with(key, "kernel/"))
         return move_back(&f, json_get_str(value, "lineage", ""), value, "head");
-    if (strncmp(key, "lineage/", 8) != 0)
+    if (!text_starts_with(key, "lineage/"))
         return false;
     map_names(json_object_get(value, "autosaves"), key + 8, keep_if_whole, &f);
     map_names(json_object_get(value, "timeline"), key + 8, keep_if_whole, &f);
@@ -261,8 +262,8 @@ bool versions_fall_back(const json_t *versions, const char *key, json_t *value,
     if (!move_back(&f, key + 8, run, "version"))
         return false;
     int64_t time = time_of((struct family){versions, key + 8}, json_get_int(run, "version", 0));
-    json_object_set_new(run, "time", json_integer(time));
-    json_object_set_new(run, "fallback", json_true());
+    json_set_int(run, "time", time);
+    json_set_bool(run, "fallback", true);
     json_object_del(run, "cell");
     return true;
 }

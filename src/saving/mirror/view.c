@@ -76,7 +76,7 @@ int view_read(const struct view *v, const struct file *f, json_t **ret, struct e
     }
     if (rc == ERR_PARSE || rc == ERR_TOO_LARGE) {
         *ret = manifest_new();
-        json_object_set_new(*ret, "damaged", json_true());
+        json_set_bool(*ret, "damaged", true);
         return 0;
     }
     return rc < 0 ? err_wrap(e, "%s/%s", s->name, f->name) : 0;
@@ -92,7 +92,7 @@ static int scan_manifest(struct view *v, const struct file *f, json_t *manifests
         int rc = view_read(v, f, &manifest, e);
         if (rc < 0)
             return rc;
-        json_object_set_new(manifest, "bytes", json_integer(bytes));
+        json_set_int(manifest, "bytes", bytes);
         json_object_set_new(v->manifests, f->name, manifest);
     }
     json_object_set(manifests, f->name, manifest);
@@ -102,13 +102,12 @@ static int scan_manifest(struct view *v, const struct file *f, json_t *manifests
 static void collect_packs(struct view *v)
 {
     const char *name;
-    json_t *manifest, *pack;
-    size_t i;
+    json_t *manifest;
     json_object_clear(v->listed);
     json_object_foreach(v->manifests, name, manifest)
     {
-        json_array_foreach(json_object_get(manifest, "packs"), i, pack)
-            json_object_set_new(v->listed, json_string_value(pack), json_true());
+        json_foreach_item(pack, json_object_get(manifest, "packs"))
+            json_set_bool(v->listed, json_string_value(pack), true);
     }
 }
 
@@ -148,7 +147,7 @@ int view_publish(struct view *v, const struct file *f, const json_t *manifest,
     json_t *summary = json_copy((json_t *)manifest);
     json_object_del(summary, "records");
     json_object_set_new(summary, "seen", json_copy(json_object_get(manifest, "seen")));
-    json_object_set_new(summary, "bytes", json_integer((json_int_t)text->len));
+    json_set_int(summary, "bytes", (json_int_t)text->len);
     json_object_set_new(v->manifests, f->name, summary);
     return 0;
 }
@@ -242,11 +241,8 @@ int view_refresh(struct view *v, void (*lost)(void *arg, uint32_t pack), void *a
 
 bool view_is_intact(const struct view *v, const json_t *manifest)
 {
-    size_t i;
-    json_t *name;
     struct pack_info p;
-    json_array_foreach(json_object_get(manifest, "packs"), i, name)
-    {
+    json_foreach_item(name, json_object_get(manifest, "packs")) {
         if (!catalog_pack(v->source->catalog, json_string_value(name), &p) || p.damaged)
             return false;
     }

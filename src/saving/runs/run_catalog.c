@@ -166,7 +166,7 @@ static struct run_history *find_or_add(struct run_catalog *c, const char *id)
         return h;
     h = xcalloc(1, sizeof *h);
     h->id = xstrdup(id);
-    json_object_set_new(c->positions, id, json_integer((json_int_t)c->count));
+    json_set_int(c->positions, id, (json_int_t)c->count);
     ARRAY_APPEND(c->histories, c->count, h);
     return h;
 }
@@ -271,7 +271,7 @@ static void drop_deleted_histories(struct run_catalog *c)
     for (size_t i = 0; i < c->count; i++) {
         struct run_history *h = c->histories[i];
         if (h->records.revision || h->records.keys || h->version_count) {
-            json_object_set_new(c->positions, h->id, json_integer((json_int_t)kept));
+            json_set_int(c->positions, h->id, (json_int_t)kept);
             c->histories[kept++] = h;
         } else {
             json_object_del(c->positions, h->id);

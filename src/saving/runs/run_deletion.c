@@ -120,7 +120,7 @@ static bool owns_path(const struct run_history *h)
 
 static void plan_script(struct run_deletion *d, const struct run_history *h)
 {
-    json_object_set_new(d->histories, h->id, json_true());
+    json_set_bool(d->histories, h->id, true);
     for (size_t i = 0; i < h->version_count; i++)
         add_change(d, version_key(h->id, h->versions[i].number), NULL, META_ANY);
     json_foreach_item(item, h->records.keys) {
@@ -183,7 +183,7 @@ static void on_collected(void *arg, const struct err *e, const json_t *result)
 {
     struct run_deletion *d = arg;
     if (!e)
-        json_object_set_new(d->answer, "freed", json_integer(json_get_int(result, "freed", 0)));
+        json_set_int(d->answer, "freed", json_get_int(result, "freed", 0));
     else if (e->code != ERR_BUSY)
         log_warn("cannot free the space of a deleted run", "reason", e->msg, NULL);
     finish(d);

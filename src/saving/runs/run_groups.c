@@ -180,7 +180,7 @@ static const char *find_state(const struct run *run)
     for (size_t k = 0; k < COUNTOF(order); k++)
         for (size_t i = 0; i < run->count; i++)
             if (!strcmp(run->members[i]->state.name, order[k]) &&
-                run_groups_are_peers(run->lead, run->members[i]))
+                run_groups_is_rank_of_job(run->lead, run->members[i]))
                 return order[k];
     return run->lead->state.name;
 }

@@ -147,8 +147,7 @@ void run_health_add_attempts(json_t *details, const struct run *run)
     double elapsed = number_of(last_of(h), "ended_at") - number_of(totals, "started_at");
     double useful = number_of(last_of(h), "work_to") - number_of(totals, "waited");
     json_object_set_new(details, "attempts", rows);
-    json_object_set_new(details, "attempts_omitted",
-                        json_integer(MAX(json_get_int(totals, "omitted", 0), 0)));
+    json_set_int(details, "attempts_omitted", MAX(json_get_int(totals, "omitted", 0), 0));
     json_object_set_new(details, "useful_share",
                         elapsed > 0 ? json_real(MIN(MAX(useful / elapsed, 0), 1)) : json_null());
 }

@@ -26,14 +26,9 @@ static void set_text(json_t *object, const char *key, const char *text)
     json_object_set_new(object, key, run_json_text(text));
 }
 
-static void set_flag(json_t *object, const char *key, bool value)
-{
-    json_object_set_new(object, key, json_boolean(value));
-}
-
 static void set_count(json_t *object, const char *key, uint64_t value)
 {
-    json_object_set_new(object, key, json_integer((json_int_t)value));
+    json_set_int(object, key, (json_int_t)value);
 }
 
 static void set_version(json_t *object, const char *key, int64_t version)
@@ -96,9 +91,9 @@ static void add_identity(json_t *row, const struct run *run)
     set_text(row, "id", lead->id);
     set_text(row, "name", name && *name ? name : "(no notebook)");
     set_text(row, "kind", is_script ? "script" : "notebook");
-    set_flag(row, "batch", lead->state.is_batch);
+    json_set_bool(row, "batch", lead->state.is_batch);
     set_text(row, "path", script ? script : file);
-    set_flag(row, "detached", lead->records.has_lost_path);
+    json_set_bool(row, "detached", lead->records.has_lost_path);
     set_text(row, "run_file", is_script ? file : NULL);
     set_text(row, "history_file", run->saver->records.path);
     set_text(row, "kernel", lead->state.kernel);
@@ -183,7 +178,7 @@ static void add_progress(json_t *row, const struct run *run)
     for (size_t i = 0; i < run->count && !error && !strcmp(run->state, "failed"); i++)
         error = json_get_str(run->members[i]->state.status, "error", NULL);
     set_text(row, "state", run->state);
-    set_flag(row, "pausing", run_state_is_active(run->state) && !strcmp(reported, "pausing"));
+    json_set_bool(row, "pausing", run_state_is_active(run->state) && !strcmp(reported, "pausing"));
     set_text(row, "pause_obstacle", find_pause_obstacle(run));
     set_text(row, "error", error);
     json_object_set_new(row, "stall", run_health_stall(run));
@@ -201,6 +196,8 @@ static void add_progress(json_t *row, const struct run *run)
     json_object_set_new(row, "forked_from", describe_fork(h));
     json_object_set_new(row, "protection", describe_protection(h));
     json_object_set_new(row, "verification", run_verification_describe(run));
+    json_t *overhead = json_object_get(h->state.status, "overhead");
+    json_object_set(row, "overhead", json_is_number(overhead) ? overhead : json_null());
     set_time(row, "active_at", run->active_us);
 }
 
@@ -223,7 +220,7 @@ static void add_ages(json_t *row, const struct run *run)
     set_time(row, "saved_at", is_in_memory ? MAX(saved_us, durable_us) : durable_us);
     set_time(row, "durable_at", durable_us);
     set_time(row, "mirrored_at", mirrored_us);
-    set_flag(row, "only_in_mirror", run_state_is_only_in_mirror(run->lead));
+    json_set_bool(row, "only_in_mirror", run_state_is_only_in_mirror(run->lead));
     set_count(row, "ranks", ranks);
 }
 
@@ -252,8 +249,8 @@ static void add_totals(json_t *row, const struct run *run)
     set_count(row, "versions", versions);
     set_count(row, "tags", tags);
     set_count(row, "savepoint_count", run_saves_count(run->saver));
-    set_flag(row, "unfinished", run_saves_is_unfinished(run->saver));
-    set_flag(row, "damaged", is_damaged);
+    json_set_bool(row, "unfinished", run_saves_is_unfinished(run->saver));
+    json_set_bool(row, "damaged", is_damaged);
     json_int_t first = run->lead->saves.first_unsaved.cell,
                last = run->lead->saves.last_unsaved.cell;
     json_object_set_new(row, "unsaved_cells",
@@ -288,9 +285,9 @@ static json_t *describe_savepoint(struct run_reader *reader, const struct versio
     set_text(row, "last_line", json_get_str(fields, "output", NULL));
     json_object_set_new(row, "loss", describe_loss(json_object_get(fields, "loss")));
     set_version(row, "continued_from", json_get_int(fields, "continued_from", 0));
-    set_flag(row, "resumable", json_get_bool(fields, "resumable", 0));
+    json_set_bool(row, "resumable", json_get_bool(fields, "resumable", 0));
     set_text(row, "obstacle", json_get_str(fields, "obstacle", NULL));
-    set_flag(row, "damaged", save.is_damaged);
+    json_set_bool(row, "damaged", save.is_damaged);
     return row;
 }
 
@@ -327,7 +324,7 @@ static void add_command(json_t *details, const struct run_history *h)
     json_object_update_new(
         details, json_pack("{s:n,s:n,s:o}", "invocation", "command", "arguments", arguments));
     set_text(details, "folder", json_get_str(invocation, "folder", folder));
-    set_flag(details, "masked", json_get_bool(invocation, "masked", 0));
+    json_set_bool(details, "masked", json_get_bool(invocation, "masked", 0));
     if (!json_array_size(operands)) {
         append_words(arguments, json_object_get(h->state.run_file, "arguments"), 0, SIZE_MAX);
         return;
@@ -356,11 +353,11 @@ static json_t *merge_lists(const struct run *run, const char *field, bool are_pa
     json_t *merged = json_array();
     for (size_t i = 0; i < run->count; i++) {
         const json_t *names = json_object_get(run->members[i]->state.status, field);
-        for (size_t j = 0; j < json_array_size(names); j++) {
-            const char *name = json_string_value(json_array_get(names, j));
+        json_foreach_item(item, names) {
+            const char *name = json_string_value(item);
             if (!name || json_object_get(seen, name) || (are_paths && access(name, F_OK) < 0))
                 continue;
-            json_object_set_new(seen, name, json_true());
+            json_set_bool(seen, name, true);
             json_array_append_new(merged, json_string(name));
         }
     }

@@ -107,7 +107,7 @@ static json_t *list_queued(const struct run_table *t)
         struct run_history empty = {.id = id, .state.is_script = true}, *h = &empty;
         json_t *row = run_json_row(&(struct run){
             .members = &h, .count = 1, .lead = h, .saver = h, .reporter = h, .state = "waiting"});
-        json_object_set_new(row, "name", json_string(colon + 1));
+        json_set_str(row, "name", colon + 1);
         json_array_append_new(rows, row);
     }
     return rows;
@@ -130,22 +130,18 @@ static char *qualify_name(const json_t *row)
 static void distinguish_names(json_t *rows)
 {
     autojson json_t *qualified = json_object(), *shared = json_object();
-    json_t *row;
-    size_t i;
-    json_array_foreach(rows, i, row)
-    {
+    json_foreach_item(row, rows) {
         const char *name = json_get_str(row, "name", "");
         autofree char *longer = qualify_name(row);
         if (strcmp(json_get_str(qualified, name, longer), longer) != 0)
-            json_object_set_new(shared, name, json_true());
-        json_object_set_new(qualified, name, json_string(longer));
+            json_set_bool(shared, name, true);
+        json_set_str(qualified, name, longer);
     }
-    json_array_foreach(rows, i, row)
-    {
+    json_foreach_item(row, rows) {
         if (!json_object_get(shared, json_get_str(row, "name", "")))
             continue;
         autofree char *longer = qualify_name(row);
-        json_object_set_new(row, "name", json_string(longer));
+        json_set_str(row, "name", longer);
     }
 }
 

@@ -5,6 +5,7 @@
 #include <strings.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 
 #define LOWER_AND_DIGITS "abcdefghijklmnopqrstuvwxyz0123456789"
 #define UNRESERVED LOWER_AND_DIGITS "ABCDEFGHIJKLMNOPQRSTUVWXYZ-._~"
@@ -87,7 +88,7 @@ char *endpoint_server(const struct endpoint *p)
     if (p->url)
         return xstrdup(p->url);
     return xasprintf("https://s3.%s.amazonaws.com%s", p->region,
-                     strncmp(p->region, "cn-", 3) == 0 ? ".cn" : "");
+                     text_starts_with(p->region, "cn-") ? ".cn" : "");
 }
 
 /* This is the canonical encoding, which the signature requires. */

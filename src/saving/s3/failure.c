@@ -133,7 +133,7 @@ int failure_of(const struct httpc_response *r, const char *result, const struct 
     struct rule rule = find_rule(r->status, code);
     *ret_remedy = rule.remedy;
     autofree char *message = read_message(r, keys);
-    if (strstr(message, "kms:") || !strncmp(code, "KMS.", 4))
+    if (strstr(message, "kms:") || text_starts_with(code, "KMS."))
         rule.text = "the bucket's encryption key cannot be used; check its state and permissions";
     autofree char *quote = *message ? xasprintf(S3_SERVER_SAYS "\"%s\"", message) : xstrdup("");
     return err_set(e, rule.error, "%s (HTTP %d%s%s)%s", rule.text, r->status, *code ? " " : "",

@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "s3/aws_file.h"
 
@@ -37,7 +38,7 @@ static char *expand_home(const char *path)
     char storage[ACCOUNT_MAX];
     struct passwd account, *found = NULL;
     const char *home = profile_variable("HOME");
-    if (strncmp(path, "~/", 2) != 0)
+    if (!text_starts_with(path, "~/"))
         return xstrdup(path);
     if (!home && getpwuid_r(geteuid(), &account, storage, sizeof storage, &found) == 0 && found)
         home = account.pw_dir;

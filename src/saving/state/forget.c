@@ -19,6 +19,7 @@ void state_forget_free(struct state_forget *f)
 {
     json_decref(f->lost);
     json_decref(f->held);
+    json_decref(f->parsed);
     free(f->gone);
     *f = (struct state_forget){0};
 }
@@ -194,14 +195,13 @@ static void move_ref(struct page *p, json_t *o)
     if (ref < 0 || (uint64_t)ref >= p->old->nrefs)
         return;
     p->refs[p->nrefs] = p->old->refs[ref];
-    IGNORE_RESULT(json_object_set_new(o, "ref", json_integer((json_int_t)p->nrefs++)));
+    IGNORE_RESULT(json_set_int(o, "ref", (json_int_t)p->nrefs++));
 }
 
 static int keep_entry(const struct state_forget *f, struct store *s, struct store_batch *b,
                       struct page *p, json_t *o, struct err *e)
 {
-    size_t i, at = p->nrefs;
-    json_t *buffer;
+    size_t at = p->nrefs;
     move_ref(p, o);
     int has_inputs = f->sources && json_get_int(o, "kind", 0) == STATE_SEG_AMBIENT;
     if (has_inputs && p->nrefs > at) {
@@ -211,8 +211,7 @@ static int keep_entry(const struct state_forget *f, struct store *s, struct stor
             return rc;
         p->changed |= rc;
     }
-    json_array_foreach(json_object_get(o, "buffers"), i, buffer)
-    {
+    json_foreach_item(buffer, json_object_get(o, "buffers")) {
         at = p->nrefs;
         move_ref(p, buffer);
         if (!has_inputs || p->nrefs == at)
@@ -233,16 +232,13 @@ static int forget_page(const struct state_forget *f, struct store *s, struct sto
     struct chunk c;
     autojson json_t *old = NULL;
     autojson json_t *names = json_array();
-    size_t i;
-    json_t *o;
     int rc = tree_get(s, id, &c, e);
     if (rc < 0)
         return rc;
     autofree struct chunk_id *refs = xcalloc(c.nrefs + 1, sizeof *refs);
     struct page p = {.old = &c, .names = names, .refs = refs};
     rc = json_parse(c.data, c.len, &old, e);
-    json_array_foreach(json_object_get(old, "names"), i, o)
-    {
+    json_foreach_item(o, json_object_get(old, "names")) {
         const char *name = json_get_str(o, "name", "");
         if (rc < 0)
             break;
@@ -293,7 +289,9 @@ int state_forget_tree(struct state_forget *f, struct store *s, struct store_batc
                       const struct chunk_id *tree, struct chunk_id *ret, struct err *e)
 {
     struct tree *t = NULL;
-    int rc = tree_load(s, tree, &t, e);
+    if (!f->parsed)
+        f->parsed = json_object();
+    int rc = tree_load_pages(s, tree, &(struct state_tree_filter){.parsed = f->parsed}, &t, e);
     if (rc < 0)
         return rc;
     tree_link(t);

@@ -17,6 +17,7 @@ struct state_forget {
     json_t *held; /* ... in which objects of it are, and stay */
     struct chunk_id *gone; /* what held its bytes */
     size_t ngone;
+    json_t *parsed; /* as in struct state_tree_filter */
 };
 
 /* 1: *ret is the tree without the name. 0: it had nothing to forget. Results of cells (_3) that

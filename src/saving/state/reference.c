@@ -112,7 +112,7 @@ static int get_file(struct store *s, const struct reference *r, json_t **ret, st
     if (rc < 0 || !json_is_object(file))
         return err_set(e, ERR_PARSE, "the description of its model file is malformed");
     autofree char *link = attached_path(s, &r->file);
-    json_object_set_new(file, "link", json_string(link));
+    json_set_str(file, "link", link);
     *ret = STEAL(file);
     return 0;
 }

@@ -7,6 +7,7 @@
 #include "base/alloc.h"
 #include "base/crypto.h"
 #include "base/formats/json.h"
+#include "base/formats/number.h"
 #include "base/formats/utf8.h"
 #include "state/tree_bytes.h"
 #include "state/tree_page.h"
@@ -425,7 +426,7 @@ static int by_place(const void *a, const void *b, void *arg)
     const struct state_image *img = arg;
     uint32_t i = *(const uint32_t *)a, j = *(const uint32_t *)b;
     const struct state_seg *x = state_image_seg(img, i), *y = state_image_seg(img, j);
-    return x->order != y->order ? (x->order < y->order ? -1 : 1) : i < j ? -1 : i > j;
+    return x->order != y->order ? (x->order < y->order ? -1 : 1) : COMPARE(i, j);
 }
 
 static int by_name(const void *a, const void *b, void *arg)
@@ -553,12 +554,6 @@ static int put_image(struct put *p, const struct chunk_id *base, struct chunk_id
     find_owners(p);
     r = put_pages(p, e);
     return r < 0 ? r : put_root(p, ret, e);
-}
-
-int state_tree_put(struct store_batch *b, const struct state_image *img,
-                   const struct chunk_id *base, struct chunk_id *ret, struct err *e)
-{
-    return state_tree_put_streamed(b, img, base, NULL, NULL, NULL, ret, e);
 }
 
 int state_tree_put_streamed(struct store_batch *b, const struct state_image *img,

@@ -1,9 +1,9 @@
 /* The state of a kernel in a store, so that versions share what did not change.
  *
- * `state_tree_put` lays an image into chunks: a root, pages that list names, and the bytes of each
- * name cut by content. Putting the next image writes what differs only: kilobytes for an edited
- * element of a large dict, one piece of 32 KiB and its manifests for an edited array. The same
- * state gives the same id. `state_tree_write` makes an image again, which decodes to the same
+ * `state_tree_put_streamed` lays an image into chunks: a root, pages that list names, and the bytes
+ * of each name cut by content. Putting the next image writes what differs only: kilobytes for an
+ * edited element of a large dict, one piece of 32 KiB and its manifests for an edited array. The
+ * same state gives the same id. `state_tree_map` makes an image again, which decodes to the same
  * objects; segments and buffers may lie in another order.
  *
  * What is read is not trusted. A chunk that is damaged, missing or nonsense costs the names that
@@ -11,8 +11,9 @@
  * that refer to objects of such a name or share a buffer with it. Names of a page that cannot be
  * read are not known any more; one entry tells of them all, called "(64 names)".
  *
- *     r = state_tree_put(batch, img, NULL, &id, &e);  // then store_sync() and publish id
- *     r = state_tree_write(store, &id, memfd, &e);
+ *     r = state_tree_put_streamed(batch, img, NULL, NULL, NULL, NULL, &id, &e);
+ *     // then store_sync() and publish id
+ *     r = state_tree_map(store, &id, NULL, memfd, NULL, &e);
  *
  * Errors: those of the store. ERR_UNSUPPORTED: a tree of a newer format. ERR_PARSE, ERR_IO,
  * ERR_NOT_FOUND: root or all pages cannot be read.
@@ -38,11 +39,9 @@
  * or is longer than 64 KiB is stored as missing. ERR_INVALID: parts of the image overlap, or a name
  * is there twice. An image that tells only what differs needs the tree that it differs from, which
  * is in the store for as long as this takes; ERR_CONFLICT: that is not there (`base` NULL), cannot
- * be read, or lacks what the image takes from it. */
-int state_tree_put(struct store_batch *b, const struct state_image *img,
-                   const struct chunk_id *base, struct chunk_id *ret, struct err *e) WARN_UNUSED;
-
-/* The same for an image whose streamed buffers are in `stream` (may be NULL), which has ended and
+ * be read, or lacks what the image takes from it.
+ *
+ * The image's streamed buffers are in `stream` (may be NULL), which has ended and
  * was stored by this batch. ERR_CONFLICT also if the stream lacks them. The other buffers
  * go through `matcher` (may be NULL). `cache` (may be NULL) then describes the new tree, or is
  * empty after a failure. */
@@ -54,13 +53,8 @@ int state_tree_put_streamed(struct store_batch *b, const struct state_image *img
 /* The tree of a state without names. */
 int state_tree_put_empty(struct store_batch *b, struct chunk_id *ret, struct err *e) WARN_UNUSED;
 
-/* Writes the image of a tree to `fd`, an empty file. Every chunk is checked against its name. How
- * much is written is told by state_tree_names() beforehand. The image is self-contained:
- * ERR_GONE if a model file that the tree refers to is lost. */
-int state_tree_write(struct store *s, const struct chunk_id *id, int fd, struct err *e) WARN_UNUSED;
-
-/* As state_tree_write(), but large buffers stay where they are and are not looked at: the image
- * says where they lie in the store's files. Whoever maps them does not wait for the disk. */
+/* With this, state_tree_map() lets large buffers stay where they are: the image says where they lie
+ * in the store's files. They are read once, and one that is damaged costs its name. */
 struct state_files {
     int fds[STATE_FILES_MAX]; /* file 1 comes first; the caller closes them, also after a failure */
     uint64_t packs[STATE_FILES_MAX];
@@ -69,14 +63,11 @@ struct state_files {
     uint32_t damaged;     /* entries and pages whose own chunks could not be read */
     json_t *lost; /* input, may be NULL: an object that gets the variables among them as keys */
 };
-int state_tree_map(struct store *s, const struct chunk_id *id, int fd, struct state_files *files,
-                   struct err *e) WARN_UNUSED;
-
-/* Reads the buffers that state_tree_map() leaves unread, and tells of names whose bytes are
- * damaged. */
-typedef void (*state_tree_damage_fn)(void *arg, struct slice name, const char *reason);
-int state_tree_check(struct store *s, const struct chunk_id *id, state_tree_damage_fn damage,
-                     void *arg, struct err *e) WARN_UNUSED;
+/* Writes the image of a tree to `fd`, an empty file. Without `files`, every chunk is checked
+ * against its name, and the image is self-contained: ERR_GONE if a model file that the tree refers
+ * to is lost. With a `variable`, large names that it does not need are missing (tree_select()). */
+int state_tree_map(struct store *s, const struct chunk_id *id, const char *variable, int fd,
+                   struct state_files *files, struct err *e) WARN_UNUSED;
 
 struct state_tree_name {
     uint8_t kind;              /* enum state_seg_kind */
@@ -96,10 +87,14 @@ struct state_tree_names {
 /* Lists a tree without reading what its names hold. */
 int state_tree_names(struct store *s, const struct chunk_id *id, struct state_tree_names *ret,
                      struct err *e) WARN_UNUSED;
-/* `keep` is asked about each page, in order, with the number of its names. */
+/* `keep` (may be NULL) is asked about each page, in order, with the number of its names.
+ * `parsed` (may be NULL) is the caller's JSON object, at first empty. It keeps a bounded number of
+ * pages by their ids, so that a walk through versions parses only those that differ. Each page is
+ * still read and checked. Its entries must not be changed. */
 struct state_tree_filter {
     bool (*keep)(void *arg, const struct chunk_id *page, uint32_t names);
     void *arg;
+    json_t *parsed;
 };
 /* Lists only the pages that `filter` keeps; all if it is NULL. */
 int state_tree_names_filtered(struct store *s, const struct chunk_id *id,

@@ -81,5 +81,5 @@ int tree_cache_load_rest(const struct tree_cache *c, struct store *s, struct tre
                          struct err *e)
 {
     const struct tree_cached_page *next = c->pages;
-    return tree_load_pages(s, &c->root, &(struct state_tree_filter){is_left, &next}, ret, e);
+    return tree_load_pages(s, &c->root, &(struct state_tree_filter){is_left, &next, NULL}, ret, e);
 }

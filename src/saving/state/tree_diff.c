@@ -30,9 +30,13 @@ const struct state_tree_name *state_tree_find(const struct state_tree_names *l,
     return NULL;
 }
 
-/* Gives marks on to names that refer to a marked one, and with `both` also the other way, until
- * nothing is left to do. */
-static void spread(const struct tree *t, unsigned char *marks, bool both)
+enum {
+    TO_USERS = 1, /* names that refer to a marked one */
+    TO_USED = 2,  /* names that a marked one refers to */
+};
+
+/* Passes marks on in these directions, until nothing is left to do. */
+static void spread(const struct tree *t, unsigned char *marks, int directions)
 {
     for (bool again = true; again;) {
         again = false;
@@ -40,7 +44,8 @@ static void spread(const struct tree *t, unsigned char *marks, bool both)
             const struct tree_name *n = &t->names[i];
             for (uint32_t k = 0; k < n->nimports + n->nbuffers; k++) {
                 const struct tree_who *w = tree_reference(n, k);
-                if (!w || w->at == TREE_NONE || marks[i] == marks[w->at] || (marks[i] && !both))
+                if (!w || w->at == TREE_NONE || marks[i] == marks[w->at] ||
+                    !(directions & (marks[i] ? TO_USED : TO_USERS)))
                     continue;
                 marks[i] = marks[w->at] = 1;
                 again = true;
@@ -60,7 +65,7 @@ void state_tree_changes(const struct state_tree_names *before, const struct stat
     }
     if (now->n) {
         tree_link(now->memory);
-        spread(now->memory, marks, false);
+        spread(now->memory, marks, TO_USERS);
     }
 }
 
@@ -68,8 +73,27 @@ void state_tree_sharing(const struct state_tree_names *l, unsigned char *marks)
 {
     if (l->n) {
         tree_link(l->memory);
-        spread(l->memory, marks, true);
+        spread(l->memory, marks, TO_USERS | TO_USED);
     }
+}
+
+void tree_select(struct tree *t, const char *variable)
+{
+    tree_link(t);
+    uint32_t wanted = tree_find(t, false, (struct slice){variable, strlen(variable)});
+    if (wanted == TREE_NONE)
+        return;
+    autofree unsigned char *marks = xcalloc(t->n, 1);
+    for (uint32_t i = 0; i < t->n; i++)
+        marks[i] = i == wanted || t->names[i].kind == STATE_SEG_AMBIENT;
+    spread(t, marks, TO_USED);
+    /* From here on, a mark means that the name is left out. */
+    for (uint32_t i = 0; i < t->n; i++)
+        marks[i] = !marks[i] && t->names[i].nbuffers;
+    spread(t, marks, TO_USERS);
+    for (uint32_t i = 0; i < t->n; i++)
+        if (marks[i])
+            tree_fail(&t->names[i], "it was not exported");
 }
 
 /* For each name of `l` where it is in `other`; SIZE_MAX: nowhere. */

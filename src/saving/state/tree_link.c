@@ -1,6 +1,5 @@
 /* What the names of a tree have to do with each other. */
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/alloc.h"
 #include "state/tree_page.h"

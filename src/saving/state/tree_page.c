@@ -7,6 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/number.h"
 #include "state/tree.h"
 #include "state/tree_bytes.h"
 
@@ -16,7 +17,7 @@ int tree_compare(uint8_t kind_a, struct slice a, uint8_t kind_b, struct slice b)
     if (ambient_a != ambient_b)
         return ambient_a - ambient_b;
     int c = memcmp(a.data, b.data, a.len < b.len ? a.len : b.len);
-    return c ? c : a.len < b.len ? -1 : a.len > b.len;
+    return c ? c : COMPARE(a.len, b.len);
 }
 
 void tree_fail(struct tree_name *n, const char *fmt, ...)
@@ -171,7 +172,7 @@ void tree_free(struct tree *t)
 
 /* Reads a page of `n` names behind those that are there; its text counts against *left. */
 static int read_page(struct tree *t, struct store *s, const struct chunk_id *id, uint32_t n,
-                     uint64_t *left, struct err *e)
+                     json_t *parsed, uint64_t *left, struct err *e)
 {
     char text[CHUNK_ID_TEXT];
     json_t *page = NULL;
@@ -180,8 +181,12 @@ static int read_page(struct tree *t, struct store *s, const struct chunk_id *id,
     int r = tree_get(s, id, &c, e);
     if (r < 0)
         return r;
-    if (c.len <= *left)
-        r = json_parse(c.data, c.len, &page, NULL);
+    chunk_id_text(id, text);
+    if (c.len <= *left) {
+        page = json_incref(json_object_get(parsed, text));
+        if (!page)
+            r = json_parse(c.data, c.len, &page, NULL);
+    }
     const json_t *names = json_object_get(page, "names");
     while (r == 0 && done < n && json_array_size(names) == n &&
            get_name(json_array_get(names, done), &c, &t->names[t->n + done]))
@@ -191,12 +196,15 @@ static int read_page(struct tree *t, struct store *s, const struct chunk_id *id,
         IGNORE_RESULT(json_array_append_new(t->pages, page)); /* what was read points into it */
     chunk_free(&c);
     if (done == n) {
+        if (json_object_size(parsed) == TREE_PARSED_MAX)
+            json_object_clear(parsed);
+        json_object_set(parsed, text, page); /* does nothing without `parsed` */
         t->n += n;
         return 0;
     }
     for (uint32_t i = 0; i <= done; i++)
         free_name(&t->names[t->n + i]);
-    return err_set(e, ERR_PARSE, "their entries are malformed: chunk %s", chunk_id_text(id, text));
+    return err_set(e, ERR_PARSE, "their entries are malformed: chunk %s", text);
 }
 
 /* One entry for all names of a page. */
@@ -222,9 +230,9 @@ static int read_pages(struct tree *t, struct store *s, const struct chunk *root,
     struct err why = {0};
     for (size_t i = 0; i < root->nrefs; i++) {
         uint32_t n = (uint32_t)json_integer_value(json_array_get(counts, i));
-        if (filter && !filter->keep(filter->arg, &root->refs[i], n))
+        if (filter && filter->keep && !filter->keep(filter->arg, &root->refs[i], n))
             continue;
-        int r = read_page(t, s, &root->refs[i], n, &left, &why);
+        int r = read_page(t, s, &root->refs[i], n, filter ? filter->parsed : NULL, &left, &why);
         if (r < 0 && !tree_is_damage(r))
             return err_set(e, r, "%s", why.msg);
         if (r < 0) {

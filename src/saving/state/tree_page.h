@@ -19,6 +19,7 @@
 #define TREE_PAGE_MAX ((size_t)8 << 20)    /* a name with more text than this is not kept */
 #define TREE_REFS_MAX ((size_t)16 << 10)   /* buffers of a name; a page with as many is full, too */
 #define TREE_PAGES_MAX ((uint64_t)1 << 30) /* text of all pages of a tree */
+#define TREE_PARSED_MAX 256                /* pages that a filter keeps */
 #define TREE_NONE UINT32_MAX
 
 struct tree_who { /* one name, spoken of by another */
@@ -89,6 +90,10 @@ const struct tree_who *tree_reference(const struct tree_name *n, uint32_t k);
 void tree_link(struct tree *t);
 /* After names have become missing: those that need them do, too. */
 void tree_spread(struct tree *t);
+/* Leaves out the names with buffers that neither `variable` nor the ambient state refers to, and
+ * the names that refer to those. They become missing, with the reason "it was not exported". Does
+ * nothing if there is no such variable. */
+void tree_select(struct tree *t, const char *variable);
 /* Names in the order in which an image lists them: one that was written in the middle of another
  * behind that. `ret` has room for all; returns how many are not missing. */
 uint32_t tree_order(struct tree *t, uint32_t *ret);

@@ -11,6 +11,7 @@
 #include "state/tree.h"
 #include "state/tree_bytes.h"
 #include "state/tree_page.h"
+#include "store/piece_checker.h"
 #include "store/piece_writer.h"
 
 #define EXTENTS_MAX 1024 /* of a buffer, beyond one per streamed run; each is a mapping */
@@ -24,6 +25,7 @@ struct writing {
     uint32_t n;
     uint64_t end;              /* of what has a place */
     struct state_files *files; /* NULL: buffers are copied */
+    struct piece_checker *checker;
 };
 
 /* ---- bytes ---- */
@@ -108,13 +110,33 @@ static int add_extent(struct extents *x, const struct state_extent *next)
     return r < 0 ? r : ++x->n > EXTENTS_MAX + x->position / PIECE_WINDOW_BYTES ? ERR_LIMIT : 0;
 }
 
+/* A kernel uses mapped bytes as they are, so this is their only check. It must precede file_of(),
+ * because the mirror's copy takes the place of a local piece that turns out to be damaged. */
+static int check_mapped_piece(const struct extents *x, struct err *e)
+{
+    struct store *s = x->w->out.store;
+    struct store_place unused;
+    struct chunk piece;
+    if (x->copies || piece_checker_confirms(x->w->checker, &x->id, x->len))
+        return 0;
+    if (store_locate(s, &x->id, &unused, NULL, NULL) < 0)
+        return 0; /* it is checked as it is copied */
+    int r = tree_get_piece(s, &x->id, x->len, &piece, e);
+    if (r == 0)
+        chunk_free(&piece);
+    return r;
+}
+
 /* A piece that cannot be mapped is copied into the image. */
 static int add_one(struct extents *x, struct err *e)
 {
     struct store_place place_there;
     struct state_extent next = {.len = x->len};
     uint32_t file;
-    int r = x->copies ? ERR_LIMIT : file_of(x->w, &x->id, &place_there, &file);
+    int r = check_mapped_piece(x, e);
+    if (r < 0)
+        return r;
+    r = x->copies ? ERR_LIMIT : file_of(x->w, &x->id, &place_there, &file);
     if (r == 0 && place_there.len == x->len) {
         next.file = file;
         next.offset = place_there.offset;
@@ -376,20 +398,19 @@ static int write_image(struct writing *w, struct err *e)
     return r;
 }
 
-int state_tree_write(struct store *s, const struct chunk_id *id, int fd, struct err *e)
-{
-    return state_tree_map(s, id, fd, NULL, e);
-}
-
-int state_tree_map(struct store *s, const struct chunk_id *id, int fd, struct state_files *files,
-                   struct err *e)
+int state_tree_map(struct store *s, const struct chunk_id *id, const char *variable, int fd,
+                   struct state_files *files, struct err *e)
 {
     struct writing w = {.out = {.store = s, .fd = fd}, .end = STATE_HEAD, .files = files};
+    w.checker = piece_checker_new(s);
     int r = tree_load(s, id, &w.t, e);
     if (r == 0 && files)
         files->damaged = w.t->lost_pages;
+    if (r == 0 && variable)
+        tree_select(w.t, variable);
     if (r == 0)
         r = write_image(&w, e);
+    piece_checker_free(w.checker);
     free(w.order);
     tree_free(w.t);
     return r;

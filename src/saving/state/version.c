@@ -53,7 +53,7 @@ int version_put(struct store_batch *b, const json_t *record, const struct chunk_
     int rc = known_keys_apply(store_path(store_of(b)), KEYS_HIDE, whole, e);
     if (rc < 0)
         return rc;
-    json_object_set_new(whole, "format", json_integer(FORMAT));
+    json_set_int(whole, "format", FORMAT);
     autobuf struct buf text = BUF_INIT(VERSION_RECORD_MAX);
     if (json_write(whole, &text) < 0)
         return err_set(e, ERR_TOO_LARGE, "record of a version: more than %zu bytes",

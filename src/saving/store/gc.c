@@ -1,6 +1,4 @@
 /* Collection: marks what roots and open batches reach, then redoes packs with dead chunks. */
-#include <errno.h>
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -137,7 +135,7 @@ static int certain(const struct gc *g, struct err *e)
 static int by_offset(const void *a, const void *b)
 {
     const struct entry *x = a, *y = b;
-    return x->offset < y->offset ? -1 : x->offset > y->offset;
+    return COMPARE(x->offset, y->offset);
 }
 
 struct group { /* the chunks of a sealed pack, which can lose some but gains none */

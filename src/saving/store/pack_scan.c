@@ -10,12 +10,13 @@
 #include "base/alloc.h"
 #include "base/bytes.h"
 #include "base/crypto.h"
+#include "base/formats/number.h"
 #include "store/pack_int.h"
 
 static int by_number(const void *a, const void *b)
 {
     uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
-    return x < y ? -1 : x > y;
+    return COMPARE(x, y);
 }
 
 int pack_list(int dirfd, uint32_t **ret, size_t *ret_n, struct err *e)

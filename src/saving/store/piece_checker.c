@@ -4,16 +4,15 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/crypto.h"
 #include "store/store_int.h"
-
-#define COUNT_BYTES 4 /* a body starts with its number of references, which is 0 for a piece */
 
 struct piece_checker {
     struct store *store;
     int fd; /* of `pack`, or -1 */
     uint32_t pack;
     struct chunk_id confirmed; /* the last one */
-    uint8_t body[COUNT_BYTES + STORE_PIECE];
+    uint8_t bytes[STORE_PIECE];
 };
 
 struct piece_checker *piece_checker_new(struct store *s)
@@ -47,17 +46,15 @@ static bool open_pack(struct piece_checker *c, uint32_t pack)
 bool piece_checker_confirms(struct piece_checker *c, const struct chunk_id *id, uint64_t len)
 {
     struct entry n;
-    struct chunk_id found;
     if (len > STORE_PIECE || !remote_find_local(c->store, id, &n) || n.stored != len ||
         (n.flags & (ENTRY_PIECE | ENTRY_ZSTD)) != ENTRY_PIECE)
         return false;
     if (chunk_id_equal(id, &c->confirmed))
         return true;
-    struct slice body = {c->body, COUNT_BYTES + len};
-    if (!open_pack(c, n.pack) || pack_pread(c->fd, c->body + COUNT_BYTES, len, n.offset, NULL) < 0)
+    if (!open_pack(c, n.pack) || pack_pread(c->fd, c->bytes, len, n.offset, NULL) < 0)
         return false;
-    if (chunk_id_of(id->b[0], &body, 1, &found) < 0 || !chunk_id_equal(id, &found))
+    if (crc32c(0, c->bytes, len) != n.crc)
         return false;
-    c->confirmed = found;
+    c->confirmed = *id;
     return true;
 }

@@ -1,7 +1,8 @@
-/* Verifies consecutive pieces at little more than the cost of hashing them.
+/* Verifies consecutive pieces at little more than the cost of reading them.
  *
- * The pack stays open along a run, so Linux reads ahead, also for a kernel that has mapped it. A
- * piece that matches its id needs no checksum, and one that repeats is read once.
+ * The pack stays open along a run, so Linux reads ahead. A restore waits for this check, so it
+ * compares the checksum that was stored with each piece, and not the slower digest. A piece that
+ * repeats is read once.
  *
  * One thread at a time; calls block on the disk. Not part of libreitos-store's interface.
  */

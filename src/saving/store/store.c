@@ -13,6 +13,7 @@
 #include "base/bytes.h"
 #include "base/crypto.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "store/fallback.h"
 #include "store/store_int.h"
 
@@ -47,7 +48,7 @@ static int take_lock(struct store *s, struct err *e)
 
 long format_of_store(const char *text)
 {
-    return strncmp(text, "reitos-store ", 13) == 0 ? strtol(text + 13, NULL, 10) : 0;
+    return text_starts_with(text, "reitos-store ") ? strtol(text + 13, NULL, 10) : 0;
 }
 
 static int check_format(struct store *s, struct err *e)
@@ -87,7 +88,17 @@ static int open_parts(struct store *s, struct err *e)
     if (r < 0)
         return r;
     s->dirfd = open(packs, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return s->dirfd < 0 ? err_errno(e, errno, "%s", packs) : packs_load(s, e);
+    if (s->dirfd < 0)
+        return err_errno(e, errno, "%s", packs);
+    return s->options.defers_loading ? 0 : packs_load(s, e);
+}
+
+int store_load(struct store *s, struct err *e)
+{
+    if (!s->options.defers_loading)
+        return 0;
+    s->options.defers_loading = 0;
+    return packs_load(s, e);
 }
 
 static bool is_removed(int fd)

@@ -48,10 +48,13 @@ struct store_options {
     uint64_t quota;      /* bytes on disk; 0: none */
     uint64_t pack_bytes; /* a pack is closed beyond this; 0: 256 MiB */
     int read_only;
+    int defers_loading; /* only store_path() and store_close() may precede store_load() */
 };
 
 int store_open(const char *path, const struct store_options *o, struct store **ret,
                struct err *e) WARN_UNUSED;
+/* Reads the index of every pack, unless that is done. After an error, close the store. */
+int store_load(struct store *s, struct err *e) WARN_UNUSED;
 void store_close(struct store *s); /* NULL-safe; all batches have ended; without a sync */
 
 const char *store_path(const struct store *s);

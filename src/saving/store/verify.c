@@ -1,7 +1,6 @@
 /* Looking at a whole store: what it takes, and whether it is sound. */
-#include <string.h>
-
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "store/scrub.h"
 #include "store/store_int.h"
 
@@ -30,8 +29,8 @@ static int by_place(const void *a, const void *b)
 {
     const struct entry *x = a, *y = b;
     if (x->pack != y->pack)
-        return x->pack < y->pack ? -1 : 1;
-    return x->offset < y->offset ? -1 : x->offset > y->offset;
+        return COMPARE(x->pack, y->pack);
+    return COMPARE(x->offset, y->offset);
 }
 
 static struct entry *all_entries(struct store *s, size_t *ret_n)

@@ -9,8 +9,7 @@ bool access_covers(struct account *account, const char *subject)
     if (*subject != '@')
         return !strcmp(subject, account->name);
     if (!json_object_get(account->memberships, subject))
-        json_object_set_new(account->memberships, subject,
-                            json_boolean(groups_has(account->name, subject + 1)));
+        json_set_bool(account->memberships, subject, groups_has(account->name, subject + 1));
     return json_get_bool(account->memberships, subject, 0);
 }
 

@@ -12,9 +12,7 @@
 
 struct account *account_get(struct broker *b, uid_t uid)
 {
-    list_foreach(it, &b->accounts)
-    {
-        struct account *account = container_of(it, struct account, link);
+    list_foreach_entry(struct account, account, &b->accounts, link) {
         if (account->uid == uid)
             return account;
     }

@@ -64,7 +64,7 @@ static void reply(struct broker_client *client, json_t *result)
 {
     json_t *message =
         json_object_get(result, "error") ? result : json_pack("{s:o}", "result", result);
-    json_object_set_new(message, "op", json_string("admin"));
+    json_set_str(message, "op", "admin");
     broker_link_send(client->connection, message);
 }
 
@@ -124,9 +124,7 @@ static void add_part(struct call *call, const char *host, const json_t *part)
 
 static void accept_part(struct broker *b, const char *id, const char *host, const json_t *part)
 {
-    list_foreach(it, &b->admin.calls)
-    {
-        struct call *call = container_of(it, struct call, link);
+    list_foreach_entry(struct call, call, &b->admin.calls, link) {
         if (strcmp(call->id, id) != 0 || json_object_del(call->awaited, host) < 0)
             continue;
         add_part(call, host, part);
@@ -253,7 +251,7 @@ static void serve_remote_call(struct broker *b, const char *origin, const char *
         return;
     struct call *call = new_call(b, id, request);
     call->origin = xstrdup(origin);
-    json_object_set_new(call->awaited, b->admin.host, json_true());
+    json_set_bool(call->awaited, b->admin.host, true);
     answer_locally(call);
 }
 
@@ -263,21 +261,18 @@ static void choose_hosts(struct call *call)
 {
     struct broker *b = call->broker;
     autojson json_t *site = b->site ? site_model(b->site) : NULL;
-    size_t i;
-    json_t *other;
-    json_array_foreach(json_object_get(site, "others"), i, other)
-    {
+    json_foreach_item(other, json_object_get(site, "others")) {
         const char *host = json_get_str(other, "host", "");
         if (!concerns_host(call->request, host))
             continue;
         if (json_get_bool(other, "up", 0))
-            json_object_set_new(call->awaited, host, json_true());
+            json_set_bool(call->awaited, host, true);
         else
             omit_host(call, host, json_get_str(site, "reason", "it is unreachable"));
     }
     call->relayed = json_object_size(call->awaited) > 0;
     if (concerns_host(call->request, b->admin.host))
-        json_object_set_new(call->awaited, b->admin.host, json_true());
+        json_set_bool(call->awaited, b->admin.host, true);
 }
 
 static int start_call(struct broker_client *client, json_t *request, struct err *e)
@@ -292,7 +287,7 @@ static int start_call(struct broker_client *client, json_t *request, struct err 
     if (read_period(request, &query, e) < 0)
         return e->code;
     if (is_verb(request, "stop") && !*json_get_str(request, "host", ""))
-        json_object_set_new(request, "host", json_string(b->admin.host));
+        json_set_str(request, "host", b->admin.host);
     sys_random_hex(id, CALL_ID_BYTES);
     struct call *call = new_call(b, id, request);
     call->client = client;
@@ -321,7 +316,7 @@ static int dispatch(struct broker_client *client, json_t *request, json_t **ret,
         if (is_switch ? !json_is_boolean(value) : !json_is_string(value))
             return err_set(e, ERR_INVALID, "weekly and now must be booleans, other fields strings");
     }
-    json_object_set_new(request, "by", json_string(client->account->name));
+    json_set_str(request, "by", client->account->name);
     if (is_verb(request, "list|usage|log|stop"))
         return start_call(client, request, e);
     if (is_verb(request, "rules")) {
@@ -353,9 +348,7 @@ void admin_receive(struct broker_client *client, json_t *request)
 
 void admin_forget_client(struct broker_client *client)
 {
-    list_foreach(it, &client->broker->admin.calls)
-    {
-        struct call *call = container_of(it, struct call, link);
+    list_foreach_entry(struct call, call, &client->broker->admin.calls, link) {
         if (call->client == client)
             call->client = NULL;
     }
@@ -392,9 +385,7 @@ void admin_tick(struct broker *b)
         terms_send_allowances(b, NULL);
     }
     enforcement_tick(b);
-    list_foreach(it, &b->admin.calls)
-    {
-        struct call *call = container_of(it, struct call, link);
+    list_foreach_entry(struct call, call, &b->admin.calls, link) {
         if (sys.mono_us() > call->deadline_us)
             expire_call(call);
     }

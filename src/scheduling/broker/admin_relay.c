@@ -93,7 +93,7 @@ static void receive_message(struct relay *r, const char *key, const json_t *mess
     bool is_own = !strcmp(origin, b->admin.host);
     if (request && !is_own && time_us > now_us - CALL_AGE_MAX_US &&
         !json_object_get(r->served, id)) {
-        json_object_set_new(r->served, id, json_integer(time_us));
+        json_set_int(r->served, id, time_us);
         r->ops->called(b, origin, id, request);
     }
     if (!request && is_own)

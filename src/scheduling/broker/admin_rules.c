@@ -36,13 +36,10 @@ static int read_subject(const struct broker *b, struct rule *rule, const char *s
 static int read_host(struct broker *b, struct rule *rule, const char *host, struct err *e)
 {
     autojson json_t *site = b->site ? site_model(b->site) : NULL;
-    size_t i;
-    json_t *other;
     snprintf(rule->host, sizeof rule->host, "%s", *host ? host : b->admin.host);
     if (!strcmp(rule->host, b->admin.host))
         return __builtin_popcountll(b->devices);
-    json_array_foreach(json_object_get(site, "others"), i, other)
-    {
+    json_foreach_item(other, json_object_get(site, "others")) {
         if (!strcmp(json_get_str(other, "host", ""), rule->host))
             return (int)MIN(MAX(json_get_int(other, "devices", 0), 0), SCHED_DEVICES);
     }
@@ -73,7 +70,7 @@ static void report_change(struct broker *b, const json_t *request, const struct 
     autofree char *detail = xasprintf("%s (rule %s)", effect, rule->id);
     json_t *model = rule_model(rule);
     admin_log_change(b, json_get_str(request, "by", ""), json_get_str(request, "verb", ""), detail);
-    json_object_set_new(model, "text", json_string(detail));
+    json_set_str(model, "text", detail);
     json_array_append_new(changes, model);
 }
 

@@ -84,7 +84,7 @@ int admin_read_log(const char *data, const char *host, json_t **ret, struct err 
         autojson json_t *entry = NULL;
         /* The tail may start within a line. */
         if (json_parse(line, strlen(line), &entry, NULL) == 0 &&
-            json_object_set_new(entry, "host", json_string(host)) == 0)
+            json_set_str(entry, "host", host) == 0)
             json_array_append(entries, entry);
     }
     *ret = json_pack("{s:o}", "log", entries);

@@ -53,9 +53,7 @@ void broker_tick(void *arg)
     b->tick_us = now;
     if (b->ticks % POLL_TICKS == 0)
         poll_devices(b);
-    list_foreach(it, &b->clients)
-    {
-        struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(struct broker_client, client, &b->clients, link) {
         if (client->hello_deadline_us && now > client->hello_deadline_us)
             broker_client_reject(client, "no hello was received in time");
     }
@@ -209,9 +207,7 @@ void broker_close(struct broker *b)
         admin_save_shares(b);
     loop_drain(b->loop);
     publish_records(b, true);
-    list_foreach(it, &b->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
         /* A paused lease has no record, so its usage is logged now. */
         if (loan_state(&lease->loan) == LOAN_STOPPED)
             lease_vacate(lease);
@@ -221,9 +217,7 @@ void broker_close(struct broker *b)
     unleased_settle(b, INT64_MAX);
     running_usage_publish(b);
     admin_close(b);
-    list_foreach(it, &b->accounts)
-    {
-        struct account *account = container_of(it, struct account, link);
+    list_foreach_entry(struct account, account, &b->accounts, link) {
         json_decref(account->memberships);
         free(account->name);
         free(account);

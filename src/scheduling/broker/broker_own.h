@@ -73,7 +73,8 @@ struct lease {
     struct lease_report report;
     struct lease_decision decision, sent;
     char *denial, *sent_text;
-    uint64_t vacating; /* devices that it is giving up */
+    bool has_prefetched; /* a report has said that its tenant can */
+    uint64_t vacating;   /* devices that it is giving up */
     size_t slot;
     struct ledger_record recorded;
     int64_t blocked_us; /* for how long it has ignored demands, since others began to wait */

@@ -17,9 +17,7 @@
 
 void broker_client_close(struct broker_client *client)
 {
-    list_foreach(it, &client->broker->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &client->broker->leases, link) {
         if (lease->client == client)
             lease_detach(lease);
     }
@@ -73,9 +71,7 @@ static int receive_hello(struct broker_client *client, const json_t *message, st
 /* The client has reported all its leases, so its others ended while it was disconnected. */
 static void close_unreported_leases(struct broker_client *client)
 {
-    list_foreach(it, &client->broker->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &client->broker->leases, link) {
         if (!lease->client && !memcmp(&lease->owner, &client->process, sizeof lease->owner))
             lease_close(lease);
     }

@@ -12,10 +12,10 @@ static void send_decision(struct broker_client *client, const struct lease_decis
     json_t *message = lease_decision_encode(decision), *cores = json_array();
     for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
         json_array_append_new(cores, json_integer(loan_status(loan)->cores[i]));
-    json_object_set_new(message, "kernel", json_string(loan->kernel));
+    json_set_str(message, "kernel", loan->kernel);
     json_object_set_new(message, "cores", cores);
     if (text)
-        json_object_set_new(message, "text", json_string(text));
+        json_set_str(message, "text", text);
     broker_link_send(client->connection, message);
 }
 
@@ -41,6 +41,8 @@ static void update_decision(struct lease *lease)
     d->share_limit = loan_status(loan)->share_limit;
     d->least_share = loan_status(loan)->least_share;
     d->keep_share = loan_status(loan)->keep_share;
+    bool is_booked = loan_idle_devices(loan) && !b->ledger_fault.code;
+    d->left_share = is_booked ? loan_status(loan)->left_share : 0;
     d->bytes_limit = (int64_t)loan_status(loan)->bytes_limit;
     d->contended = lease_occupied(lease) && residency_contended(b->lend, loan);
     d->release = loan_idle_devices(loan) && d->contended ? loan_status(loan)->wanted_us : 0;

@@ -67,10 +67,7 @@ static void kill_holder(struct lease *lease, const char *reason)
 static bool must_stop(struct lease *lease)
 {
     autojson json_t *allowance = lend_allowance(lease->broker->lend, lease->account->name);
-    size_t i;
-    json_t *limit;
-    json_array_foreach(json_object_get(allowance, "limits"), i, limit)
-    {
+    json_foreach_item(limit, json_object_get(allowance, "limits")) {
         if (json_get_int(limit, "stop_in", 1) == 0)
             return true;
     }

@@ -40,8 +40,8 @@ static int load_users(struct identities *ids, struct err *e)
 {
     autobuf struct buf text = BUF_INIT(FILE_MAX);
     struct err why = {0};
-    size_t position, i;
-    json_t *user, *pod;
+    size_t position;
+    json_t *user;
     int rc = fs_read_path(ids->path, text.max, &text, &why);
     if (rc == ERR_NOT_FOUND) {
         ids->users = json_array();
@@ -57,10 +57,8 @@ static int load_users(struct identities *ids, struct err *e)
         if (!*json_get_str(user, "name", "") || !json_is_array(groups) || !json_is_array(pods))
             return err_set(e, ERR_PARSE, "user %zu is incomplete", position + 1);
         groups_declare(json_get_str(user, "name", ""), groups);
-        json_array_foreach(pods, i, pod)
-        {
-            json_object_set_new(ids->pods, json_string_value(pod),
-                                json_integer((json_int_t)position));
+        json_foreach_item(pod, pods) {
+            json_set_int(ids->pods, json_string_value(pod), (json_int_t)position);
         }
     }
     return 0;
@@ -132,7 +130,7 @@ static void add_pod(struct identities *ids, size_t position, const char *pod)
         json_array_remove(pods, 0);
     }
     json_array_append_new(pods, json_string(pod));
-    json_object_set_new(ids->pods, pod, json_integer((json_int_t)position));
+    json_set_int(ids->pods, pod, (json_int_t)position);
     ids->is_unsaved = true;
 }
 

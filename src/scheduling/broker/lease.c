@@ -241,6 +241,7 @@ static void describe_tenant(struct lease *lease)
                    .trimmable = r->trimmable,
                    .eviction = r->costly ? SCHED_EVICTION_COSTLY : SCHED_EVICTION_CHEAP,
                    .movable = (uint64_t)r->movable & lease->broker->devices,
+                   .prefetches = (uint64_t)r->prefetches,
                    .residue = shared ? (uint32_t)r->residue : 0,
                    .unmovable = (uint32_t)MAX(r->unmovable, r->residue),
                    .context = (uint32_t)r->context,
@@ -269,7 +270,9 @@ static void apply_resize(struct lease *lease)
     lease->decision.resizes = r->resizes;
     if (!residency_is_shared(lend))
         return;
-    if (r->left_share)
+    /* Such a client may not have heard of its larger share yet. It shrinks that share itself. */
+    lease->has_prefetched |= r->prefetches != 0;
+    if (r->left_share && (is_new || !lease->has_prefetched))
         residency_shrink_idle(lend, loan, (uint32_t)r->left_share);
     if (is_new && r->reserve && r->state == LOAN_HAS && loan_state(loan) == LOAN_HAS &&
         loan->need.devices == 1)
@@ -331,6 +334,7 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
     if (r->refused && r->refused == loan_status(loan)->wanted_us)
         lend_stays(lease->broker->lend, loan);
     loan->rests = r->rests;
+    loan->lapsed = r->lapsed;
     loan->hold_until_us = r->hold_until_us;
     if (loan_status(loan)->since_us)
         update_granted(lease, renewed);
@@ -343,9 +347,7 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
 static struct lease *find_or_create_lease(struct broker_client *client, const char *kernel)
 {
     struct broker *b = client->broker;
-    list_foreach(it, &b->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
         if (!memcmp(&lease->owner, &client->process, sizeof lease->owner) &&
             !strcmp(lease->report.kernel, kernel))
             return lease;

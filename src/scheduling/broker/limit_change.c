@@ -87,7 +87,7 @@ int limit_change_parse(const char *text, const struct sched_limit *current,
             word[strlen(word) - 1] = '\0';
         if (parts_lifted(word))
             change.parts |= parts_lifted(word);
-        else if (!strncmp(word, hours, strlen(hours)) && !strchr(word, '/'))
+        else if (text_starts_with(word, hours) && !strchr(word, '/'))
             rc = add_relative_hours(&absolute, word + strlen(hours), current, e);
         else
             buf_add(&absolute, "%s ", word);

@@ -75,9 +75,7 @@ static void add_counters(struct buf *text, struct broker *b)
 {
     for (size_t i = 0; i < COUNTOF(counters); i++) {
         add_header(text, counters[i].name, "counter", counters[i].help);
-        list_foreach(it, &b->accounts)
-        {
-            const struct account *account = container_of(it, struct account, link);
+        list_foreach_entry(const struct account, account, &b->accounts, link) {
             struct account_totals totals = running_usage_totals(b, account);
             double value;
             memcpy(&value, (const char *)&totals + counters[i].offset, sizeof value);

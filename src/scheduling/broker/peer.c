@@ -23,9 +23,7 @@ static bool needs_token(const struct broker_client *client, uid_t uid)
 static struct account *find_or_add_stranger(struct broker *b, const char *pod)
 {
     autofree char *name = xasprintf("pod %s", *pod ? pod : "unknown");
-    list_foreach(it, &b->strangers)
-    {
-        struct account *stranger = container_of(it, struct account, link);
+    list_foreach_entry(struct account, stranger, &b->strangers, link) {
         if (!strcmp(stranger->name, name))
             return stranger;
     }

@@ -20,9 +20,7 @@ static uint64_t take_devices(uint64_t *available, int64_t count)
 static void observe_use(struct broker *b, struct reservation *reservation)
 {
     int64_t now_us = sys.mono_us();
-    list_foreach(it, &b->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
         const struct loan *loan = &lease->loan;
         if (!loan_state(loan) || !loan->need.devices ||
             !access_covers(lease->account, reservation->rule.subject))

@@ -26,11 +26,6 @@ static const struct {
     {"idle_us", offsetof(struct rule, idle_us), 0, TIME_MAX_US},
 };
 
-const char *rule_kind_name(enum rule_kind kind)
-{
-    return kind_names[kind];
-}
-
 bool rule_is_current(const struct rule *rule, int64_t now_us)
 {
     return !rule->cancelled_us && (!rule->until_us || now_us < rule->until_us);
@@ -102,11 +97,11 @@ json_t *rule_encode(const struct rule *rule)
         int64_t value;
         memcpy(&value, (const char *)rule + numbers[i].offset, sizeof value);
         if (value)
-            json_object_set_new(json, numbers[i].name, json_integer(value));
+            json_set_int(json, numbers[i].name, value);
     }
     if (rule->kind == RULE_LIMIT) {
         autofree char *limit = limit_change_text(&rule->limit);
-        json_object_set_new(json, "limit", json_string(limit));
+        json_set_str(json, "limit", limit);
     }
     return json;
 }

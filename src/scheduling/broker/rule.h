@@ -46,7 +46,6 @@ struct rulebook {
 };
 
 /* rule.c */
-const char *rule_kind_name(enum rule_kind kind);
 bool rule_is_current(const struct rule *rule, int64_t now_us); /* neither expired nor cancelled */
 /* The end of the reservation's hours that include `us`, or 0 outside them. */
 int64_t rule_reserved_until(const struct rule *rule, int64_t us);

@@ -87,9 +87,9 @@ int rulebook_merge(struct rulebook *book, const json_t *encoded, int64_t now_us,
         return err_set(e, ERR_PARSE, "expected a list of rules in format %d", FORMAT);
     struct rulebook merged = rulebook_copy(book, now_us);
     bool changed = merged.count != book->count;
-    for (size_t i = 0; i < json_array_size(rules); i++) {
+    json_foreach_item(item, rules) {
         struct rule rule;
-        int rc = rule_decode(json_array_get(rules, i), &rule, e);
+        int rc = rule_decode(item, &rule, e);
         if (rc < 0) {
             free(merged.rules);
             return rc;

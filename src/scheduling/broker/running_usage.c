@@ -16,9 +16,7 @@ static struct usage_entry describe_lease(const struct lease *lease)
 struct account_totals running_usage_totals(struct broker *b, const struct account *account)
 {
     struct account_totals totals = account->totals;
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         if (lease->account != account || !loan_state(&lease->loan))
             continue;
         struct usage_entry entry = describe_lease(lease);
@@ -33,13 +31,10 @@ void running_usage_publish(struct broker *b)
     autofree struct usage_entry *entries = NULL;
     struct err e = {0};
     size_t count = 0;
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         if (!loan_state(&lease->loan))
             continue;
-        entries = xrealloc(entries, (count + 1) * sizeof *entries);
-        entries[count++] = describe_lease(lease);
+        ARRAY_APPEND(entries, count, describe_lease(lease));
     }
     if (!count && !b->has_running_usage)
         return;

@@ -147,7 +147,7 @@ static void publish_usage(struct site *s)
 {
     autojson json_t *record = lend_room(s->lend);
     json_object_del(record, "waits");
-    json_object_set_new(record, "time", json_integer(sys.wall_us()));
+    json_set_int(record, "time", sys.wall_us());
     autofree char *key = xasprintf(KEY_PREFIX "%s", s->name);
     autofree char *text = json_text(record);
     s->published_changes = lend_changes(s->lend);

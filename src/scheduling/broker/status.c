@@ -21,7 +21,7 @@ static bool lacks_gpus(const struct broker *b)
 static void describe_readiness(const struct broker *b, json_t *model)
 {
     if (lacks_gpus(b) && b->identities)
-        json_object_set_new(model, "unready", json_true());
+        json_set_bool(model, "unready", true);
 }
 
 /* A slow driver may add devices after the broker has started. */
@@ -42,15 +42,13 @@ int status_update_inventory(struct broker *b, struct err *e)
                                                    "data", b->data, "gpus", lend_gpus(b->lend),
                                                    "simulated", lend_simulates(b->lend), "hold_us",
                                                    (json_int_t)lend_hold_most(b->lend)));
-    json_object_set_new(b->inventory, "has_admin", json_true());
+    json_set_bool(b->inventory, "has_admin", true);
     describe_readiness(b, b->inventory);
     if (b->site)
-        json_object_set_new(b->inventory, "site_host", json_string(site_host_name(b->site)));
+        json_set_str(b->inventory, "site_host", site_host_name(b->site));
     if (b->pool_ops)
-        json_object_set_new(b->inventory, "has_pool", json_true());
-    list_foreach(it, &b->clients)
-    {
-        struct broker_client *client = container_of(it, struct broker_client, link);
+        json_set_bool(b->inventory, "has_pool", true);
+    list_foreach_entry(struct broker_client, client, &b->clients, link) {
         if (!client->hello_deadline_us)
             broker_link_send(client->connection, json_incref(b->inventory));
     }
@@ -63,9 +61,7 @@ static json_t *loads_of_others(struct broker_client *client)
     uint64_t barred = access_barred_devices(client->broker, client->account);
     for (uint64_t rest = client->broker->devices; rest; rest &= rest - 1) {
         unsigned load = barred & rest & -rest ? BARRED_LOAD : 0;
-        list_foreach(it, &client->broker->leases)
-        {
-            const struct lease *lease = container_of(it, struct lease, link);
+        list_foreach_entry(const struct lease, lease, &client->broker->leases, link) {
             if (lease->client != client)
                 load += residency_load(&lease->loan, (uint64_t)lease->report.home, rest & -rest);
         }
@@ -82,9 +78,7 @@ static json_t *memory_of_others(struct broker_client *client)
         uint64_t device = rest & -rest;
         uint64_t outside = residency_capacity(b->lend, device) - residency_usable(b->lend, device);
         struct footprint sum = {0};
-        list_foreach(it, &b->leases)
-        {
-            const struct lease *lease = container_of(it, struct lease, link);
+        list_foreach_entry(const struct lease, lease, &b->leases, link) {
             if (lease->client != client)
                 residency_add_footprint(&sum, &lease->loan, device);
         }
@@ -113,9 +107,7 @@ void status_send_capacity(struct broker *b, struct broker_client *only)
     json_object_del(room, "users");
     if (b->admin.draining)
         json_object_update_new(room, json_pack("{s:i,s:b}", "devices", 0, "draining", 1));
-    list_foreach(it, &b->clients)
-    {
-        struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(struct broker_client, client, &b->clients, link) {
         if ((only && client != only) || client->hello_deadline_us ||
             broker_link_congested(client->connection))
             continue;
@@ -131,7 +123,7 @@ void status_send_capacity(struct broker *b, struct broker_client *only)
         if (b->pool_ops)
             leaving |= b->pool_ops->reserved_for_others(b, client->account);
         if (leaving)
-            json_object_set_new(client->capacity, "leaving", json_integer((json_int_t)leaving));
+            json_set_int(client->capacity, "leaving", (json_int_t)leaving);
         if (!json_equal(previous, client->capacity))
             broker_link_send(client->connection, json_incref(client->capacity));
     }
@@ -139,14 +131,11 @@ void status_send_capacity(struct broker *b, struct broker_client *only)
 
 static void hide_kernels_of_others(json_t *rows, const struct account *viewer)
 {
-    size_t i;
-    json_t *row;
     if (viewer->uid == 0 || viewer->uid == geteuid())
         return;
-    json_array_foreach(rows, i, row)
-    {
+    json_foreach_item(row, rows) {
         if (strcmp(json_get_str(row, "user", ""), viewer->name) != 0)
-            json_object_set_new(row, "kernel", json_string(""));
+            json_set_str(row, "kernel", "");
     }
 }
 
@@ -156,9 +145,8 @@ static void describe_pool(const struct broker *b, json_t *model)
     json_t *devices = json_object_get(model, "devices");
     for (size_t i = json_array_size(devices); i-- > 0;) {
         json_t *device = json_array_get(devices, i);
-        json_object_set_new(device, "index", json_integer((json_int_t)i));
-        json_object_set_new(device, "leaving",
-                            json_boolean(hotplug_leaving_devices(b->lend) >> i & 1));
+        json_set_int(device, "index", (json_int_t)i);
+        json_set_bool(device, "leaving", hotplug_leaving_devices(b->lend) >> i & 1);
         if (json_get_bool(device, "detached", 0))
             json_array_remove(devices, i);
     }
@@ -172,7 +160,7 @@ json_t *status_model(struct broker_client *client, bool history)
     describe_readiness(b, model);
     json_object_set_new(model, "unleased", unleased_model(b));
     json_object_set_new(model, "allowance", lend_allowance(b->lend, client->account->name));
-    json_object_set_new(model, "administrator", json_boolean(client->account->is_administrator));
+    json_set_bool(model, "administrator", client->account->is_administrator);
     if (b->site)
         json_object_set_new(model, "site", site_model(b->site));
     if (b->pool_ops)
@@ -180,7 +168,7 @@ json_t *status_model(struct broker_client *client, bool history)
     if (history)
         json_object_set_new(model, "history", timeline_model(b->lend));
     if (b->ledger_fault.code)
-        json_object_set_new(model, "fault", json_string(b->ledger_fault.msg));
+        json_set_str(model, "fault", b->ledger_fault.msg);
     hide_kernels_of_others(json_object_get(model, "loans"), client->account);
     hide_kernels_of_others(json_object_get(model, "tenants"), client->account);
     hide_kernels_of_others(json_object_get(model, "history"), client->account);

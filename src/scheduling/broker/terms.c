@@ -98,7 +98,7 @@ void terms_rules_changed(struct broker *b)
     for (size_t i = 0; i < b->admin.book.count; i++) {
         const struct rule *rule = &b->admin.book.rules[i];
         if (rule->kind == RULE_LIMIT && *rule->subject == '@')
-            json_object_set_new(b->admin.groups, rule->subject, json_true());
+            json_set_bool(b->admin.groups, rule->subject, true);
     }
     list_foreach(it, &b->accounts)
         json_object_clear(container_of(it, struct account, link)->memberships);
@@ -117,30 +117,25 @@ static json_int_t memory_in_use(struct broker *b, const char *name, json_t *tota
     if (mib >= 0)
         return mib;
     mib = 0;
-    list_foreach(it, &b->clients)
-    {
-        const struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(const struct broker_client, client, &b->clients, link) {
         if (client->memory_mib &&
             (*name == '@' ? lend_counts_for(b->lend, client->account->name, name)
                           : !strcmp(client->account->name, name)))
             mib += client->memory_mib;
     }
-    json_object_set_new(totals, name, json_integer(mib));
+    json_set_int(totals, name, mib);
     return mib;
 }
 
 static void send_allowance(struct broker_client *client, json_t *totals)
 {
     autojson json_t *previous = client->allowance;
-    size_t i;
-    json_t *limit;
     client->allowance = lend_allowance(client->broker->lend, client->account->name);
-    json_array_foreach(json_object_get(client->allowance, "limits"), i, limit)
-    {
+    json_foreach_item(limit, json_object_get(client->allowance, "limits")) {
         if (!json_object_get(limit, "memory_mib"))
             continue;
         json_int_t all = memory_in_use(client->broker, json_get_str(limit, "name", ""), totals);
-        json_object_set_new(limit, "memory_elsewhere_mib", json_integer(all - client->memory_mib));
+        json_set_int(limit, "memory_elsewhere_mib", all - client->memory_mib);
     }
     if (!json_equal(previous, client->allowance))
         broker_link_send(client->connection,
@@ -150,9 +145,7 @@ static void send_allowance(struct broker_client *client, json_t *totals)
 void terms_send_allowances(struct broker *b, struct broker_client *only)
 {
     autojson json_t *totals = json_object();
-    list_foreach(it, &b->clients)
-    {
-        struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(struct broker_client, client, &b->clients, link) {
         if ((!only || client == only) && !client->hello_deadline_us &&
             !broker_link_congested(client->connection))
             send_allowance(client, totals);

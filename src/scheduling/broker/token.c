@@ -50,8 +50,8 @@ static bool is_valid_name(const json_t *value)
 static bool are_valid_claims(const json_t *claims)
 {
     const json_t *groups = json_object_get(claims, "groups");
-    for (size_t i = 0; i < json_array_size(groups); i++)
-        if (!json_is_string(json_array_get(groups, i)))
+    json_foreach_item(group, groups)
+        if (!json_is_string(group))
             return false;
     return json_is_array(groups) && is_valid_name(json_object_get(claims, "sub")) &&
            is_valid_name(json_object_get(claims, "pod")) && json_get_int(claims, "iat", 0) > 0 &&

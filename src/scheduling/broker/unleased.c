@@ -37,16 +37,12 @@ static bool lease_covers(const struct lease *lease, uint64_t device, const struc
 static bool is_tenant(void *arg, int64_t pid)
 {
     struct broker *b = arg;
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         for (size_t i = 0; i < COUNTOF(lease->processes); i++)
             if (lease->processes[i].pid == pid)
                 return true;
     }
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         if (lease_occupied(lease) && process_descends_from((pid_t)pid, &lease->owner))
             return true;
     }
@@ -69,9 +65,7 @@ static bool is_leased(void *arg, size_t device, int64_t pid)
 
 static struct intrusion *find_or_create_intrusion(struct broker *b, uid_t uid, size_t device)
 {
-    list_foreach(it, &b->intrusions)
-    {
-        struct intrusion *known = container_of(it, struct intrusion, link);
+    list_foreach_entry(struct intrusion, known, &b->intrusions, link) {
         if (known->account->uid == uid && known->device == device)
             return known;
     }
@@ -131,9 +125,7 @@ void unleased_settle(struct broker *b, int64_t poll_us)
 json_t *unleased_model(struct broker *b)
 {
     json_t *rows = json_array();
-    list_foreach(it, &b->intrusions)
-    {
-        const struct intrusion *intrusion = container_of(it, struct intrusion, link);
+    list_foreach_entry(const struct intrusion, intrusion, &b->intrusions, link) {
         if (intrusion->reported)
             json_array_append_new(
                 rows, json_pack("{s:s,s:i,s:i,s:f}", "user", intrusion->account->name, "device",

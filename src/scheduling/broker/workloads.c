@@ -82,15 +82,13 @@ static void add_lease(json_t *row, const struct lease *lease)
 
 static void add_leases(struct broker *b, json_t *rows)
 {
-    list_foreach(it, &b->leases)
-    {
-        const struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(const struct lease, lease, &b->leases, link) {
         bool is_active = loan_state(&lease->loan) || lease_occupied(lease);
         if (!is_active && !lease->processes[0].pid)
             continue;
         json_t *row = find_or_add_row(b, rows, lease->account->name, lease->report.kernel, "job");
         if (!json_get_int(row, "pid", 0))
-            json_object_set_new(row, "pid", json_integer(lease->processes[0].pid));
+            json_set_int(row, "pid", lease->processes[0].pid);
         if (is_active)
             add_lease(row, lease);
     }
@@ -99,10 +97,7 @@ static void add_leases(struct broker *b, json_t *rows)
 static void add_unleased(struct broker *b, json_t *rows)
 {
     autojson json_t *unleased = unleased_model(b);
-    size_t i;
-    json_t *use;
-    json_array_foreach(unleased, i, use)
-    {
+    json_foreach_item(use, unleased) {
         autofree char *id = xasprintf(UNLEASED_PREFIX "%d", (int)json_get_int(use, "pid", 0));
         json_t *row = find_or_add_row(b, rows, json_get_str(use, "user", ""), id, "process");
         json_object_update_new(row, json_pack("{s:s,s:O,s:O}", "lease", "unleased", "pid",
@@ -117,9 +112,7 @@ static json_t *list_workloads(struct broker *b)
     autojson json_t *rows = json_object();
     json_t *list = json_array(), *value;
     const char *key;
-    list_foreach(it, &b->clients)
-    {
-        const struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(const struct broker_client, client, &b->clients, link) {
         json_object_foreach(client->kernels, key, value)
         {
             json_object_update(find_or_add_row(b, rows, client->account->name, key, "kernel"),
@@ -136,9 +129,7 @@ static json_t *describe_host(struct broker *b, const json_t *workloads)
 {
     autojson json_t *room = lend_room(b->lend);
     json_t *users = json_array();
-    list_foreach(it, &b->accounts)
-    {
-        const struct account *account = container_of(it, struct account, link);
+    list_foreach_entry(const struct account, account, &b->accounts, link) {
         bool has_shim = false;
         list_foreach(link, &b->clients)
         {
@@ -182,17 +173,13 @@ static void stop_workload(struct broker *b, const json_t *row, const json_t *req
     int64_t delay_us = now ? STOP_NOW_US : STOP_GRACE_US;
     if (!strcmp(json_get_str(row, "kind", ""), "process"))
         delay_us = 0;
-    list_foreach(it, &b->clients)
-    {
-        struct broker_client *client = container_of(it, struct broker_client, link);
+    list_foreach_entry(struct broker_client, client, &b->clients, link) {
         if (client->is_shim && !strcmp(client->account->name, user))
             broker_link_send(client->connection,
                              json_pack("{s:s,s:s,s:s,s:b}", "op", "stop", "kernel", id, "by",
                                        json_get_str(request, "by", ""), "now", now));
     }
-    list_foreach(it, &b->leases)
-    {
-        struct lease *lease = container_of(it, struct lease, link);
+    list_foreach_entry(struct lease, lease, &b->leases, link) {
         if (strcmp(lease->report.kernel, id) != 0 || strcmp(lease->account->name, user) != 0)
             continue;
         for (size_t i = 0; i < COUNTOF(lease->processes); i++)
@@ -206,10 +193,7 @@ int workloads_stop(struct broker *b, const json_t *request, json_t **ret, struct
     autojson json_t *workloads = list_workloads(b);
     const char *id = json_get_str(request, "subject", ""),
                *user = json_get_str(request, "user", "");
-    size_t i;
-    json_t *row;
-    json_array_foreach(workloads, i, row)
-    {
+    json_foreach_item(row, workloads) {
         if (strcmp(json_get_str(row, "id", ""), id) != 0 ||
             strcmp(json_get_str(row, "user", ""), user) != 0)
             continue;

@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/json.h"
+#include "base/formats/number.h"
 #include "base/formats/table.h"
 #include "base/formats/text.h"
 #include "base/formats/timestamp.h"
@@ -236,8 +237,8 @@ static int compare_samples(const void *left, const void *right)
 {
     const struct carbon_sample *a = left, *b = right;
     if (a->time_us != b->time_us)
-        return a->time_us < b->time_us ? -1 : 1;
-    return (a->grams > b->grams) - (a->grams < b->grams);
+        return COMPARE(a->time_us, b->time_us);
+    return COMPARE(a->grams, b->grams);
 }
 
 /* Finds series that no known column tells apart. A few repeated times are normal, as when clocks

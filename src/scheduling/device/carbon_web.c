@@ -3,6 +3,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/json.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "device/carbon.h"
 
@@ -12,7 +13,7 @@
 
 bool carbon_is_url(const char *source)
 {
-    return !strncmp(source, "http://", 7) || !strncmp(source, "https://", 8);
+    return text_starts_with(source, "http://") || text_starts_with(source, "https://");
 }
 
 char *carbon_file(const char *source, const char *data)
@@ -74,7 +75,7 @@ static int by_time(const void *a, const void *b)
 /* Lines of the file before from `from` on, and before `to`. */
 static void add_old(const char *before, const char *from, const char *to, struct buf *out)
 {
-    bool has_basis = !strncmp(before, HEADER, strlen(HEADER)); /* earlier releases had none */
+    bool has_basis = text_starts_with(before, HEADER); /* earlier releases had none */
     for (const char *line = before + strcspn(before, "\n"); *line; line += strcspn(line, "\n")) {
         line++;
         if (strncmp(line, from, TIME_CHARS) >= 0 && strncmp(line, to, TIME_CHARS) < 0)

@@ -7,6 +7,7 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "base/sys.h"
 #include "device/footprint_log.h"
 
@@ -40,7 +41,7 @@ struct lines {
 static int by_end(const void *a, const void *b)
 {
     const struct line *x = a, *y = b;
-    return (x->entry.end_us > y->entry.end_us) - (x->entry.end_us < y->entry.end_us);
+    return COMPARE(x->entry.end_us, y->entry.end_us);
 }
 
 static void parse_lines(const char *text, size_t length, struct lines *lines)
@@ -131,7 +132,7 @@ static void merge_oldest(struct lines *lines, size_t count, struct level level)
         if (index >= 0) {
             merge_into(&lines->list[index].entry, &line.entry);
         } else {
-            json_object_set_new(groups, key, json_integer((json_int_t)kept));
+            json_set_int(groups, key, (json_int_t)kept);
             lines->list[kept++] = line;
         }
     }

@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/process/proc.h"
 #include "base/sys.h"
@@ -69,7 +70,7 @@ static bool add_zone(struct meter *m, const char *dir)
     if (!read_text(path, &name))
         return false;
     z.is_memory = !strcmp(buf_str(&name), "dram\n");
-    if (strncmp(buf_str(&name), "package-", 8) != 0 && !z.is_memory)
+    if (!text_starts_with(buf_str(&name), "package-") && !z.is_memory)
         return true;
     if (m->nzones < ZONES_MAX && read_number(dir, "max_energy_range_uj", &z.range) &&
         read_number(dir, "energy_uj", &z.counter.last)) {

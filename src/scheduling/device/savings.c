@@ -1,14 +1,12 @@
 #include "device/savings.h"
 
 #include <assert.h>
-#include <string.h>
 #include <sys/param.h>
 
 #include "base/alloc.h"
 
 #define HOUR 3600.0
 #define US 1e6
-#define JOB_PREFIX "exec:" /* as GATE_JOB_PREFIX */
 
 static const char released_method[] =
     "Against each kernel keeping its GPU: the time between two of its leases, without waits and "
@@ -27,14 +25,6 @@ static void add_released(struct savings *s, int64_t from_us, int64_t to_us, doub
         if (overlap_us > 0)
             s->steps[i].released += devices * (double)overlap_us / US;
     }
-}
-
-/* A job's name has a process ID, which a later job may get again. */
-static bool is_kernel_with_devices(const struct usage_entry *u)
-{
-    if (!u->devices || u->unleased || !*u->kernel)
-        return false;
-    return strncmp(u->kernel, JOB_PREFIX, strlen(JOB_PREFIX)) != 0;
 }
 
 static void add_lease(struct savings *s, const struct usage_entry *u)
@@ -74,7 +64,7 @@ void savings_visit(void *arg, struct usage_entry *entry)
 {
     if (entry->is_footprint)
         add_continuation(arg, entry);
-    else if (is_kernel_with_devices(entry))
+    else if (entry->devices && usage_is_of_kernel(entry))
         add_lease(arg, entry);
 }
 

@@ -9,13 +9,15 @@
 #include "base/alloc.h"
 #include "base/files/fs.h"
 #include "base/formats/json.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 
 #define JOULES_MAX 1e15   /* of one entry; more is no measurement */
 #define WHOLE_DEVICE 1000 /* as a share */
 #define PAUSED_MIN_S 0.01 /* less lies between two readings of the clock */
 #define COUNT_MAX 1e6
-#define FILES_MAX 1200 /* a century of months */
+#define FILES_MAX 1200     /* a century of months */
+#define JOB_PREFIX "exec:" /* as GATE_JOB_PREFIX */
 
 /* ---- writing ---- */
 
@@ -47,17 +49,17 @@ static char *entry_text(const struct usage_entry *u, const char *end)
         "run", u->run, "devices", (int)u->devices, "cores", (int)u->cores, "simulated",
         (int)u->simulated, "joules", u->joules, "measured", u->measured);
     if (u->share)
-        json_object_set_new(o, "share", json_integer(u->share));
+        json_set_int(o, "share", u->share);
     if (u->memory)
-        json_object_set_new(o, "memory", json_integer(u->memory));
+        json_set_int(o, "memory", u->memory);
     if (u->paused >= PAUSED_MIN_S)
         json_object_set_new(o, "paused", json_real(u->paused));
     if (u->delayed >= PAUSED_MIN_S)
         json_object_set_new(o, "delayed", json_real(u->delayed));
     if (u->unleased)
-        json_object_set_new(o, "unleased", json_true());
+        json_set_bool(o, "unleased", true);
     if (u->cell)
-        json_object_set_new(o, "cell", json_string(u->cell));
+        json_set_str(o, "cell", u->cell);
     return o ? json_dumps(o, JSON_COMPACT | JSON_REAL_PRECISION(9)) : NULL;
 }
 
@@ -133,7 +135,7 @@ static size_t number_of(json_t *map, const char *key, size_t *n)
     json_int_t found = json_get_int(map, key, -1);
     if (found >= 0)
         return (size_t)found;
-    json_object_set_new(map, key, json_integer((json_int_t)*n));
+    json_set_int(map, key, (json_int_t)*n);
     return (*n)++;
 }
 
@@ -143,6 +145,11 @@ static void *grow(void *list, size_t n, size_t *max, size_t size)
         return list;
     *max = *max ? 2 * *max : 16;
     return xrealloc(list, *max * size);
+}
+
+bool usage_is_of_kernel(const struct usage_entry *u)
+{
+    return !u->unleased && *u->kernel && !text_starts_with(u->kernel, JOB_PREFIX);
 }
 
 static void add_span(struct sum *s, const struct usage_entry *u)
@@ -250,7 +257,9 @@ static void add_entry(struct sum *s, struct usage_entry *u, const char *end)
         row->count = u->count;
     add_to(row, u, joules, grams);
     add_to(&out->total, u, joules, grams);
-    if (u->count > 0 && !u->is_footprint)
+    if (!usage_is_of_kernel(u))
+        out->reserved += u->devices * u->held;
+    else if (!u->is_footprint && (u->count > 0 || u->run > 0)) /* a running cell has no count */
         add_span(s, u);
 }
 
@@ -270,7 +279,7 @@ static bool is_current(struct sum *s, const struct usage_entry *u)
     if (s->in_snapshot)
         return u->end_us > json_get_int(s->ended, u->kernel, s->recent_us);
     if (u->end_us > s->recent_us)
-        json_object_set_new(s->ended, u->kernel, json_integer(u->end_us));
+        json_set_int(s->ended, u->kernel, u->end_us);
     return true;
 }
 
@@ -342,7 +351,7 @@ static int read_file(struct sum *s, const struct fs_root *dir, const char *name,
 
 static bool is_snapshot(const char *name)
 {
-    return !strncmp(name, USAGE_RUNNING_PREFIX, strlen(USAGE_RUNNING_PREFIX));
+    return text_starts_with(name, USAGE_RUNNING_PREFIX);
 }
 
 /* Whether the file of a month may have entries of the query. */
@@ -448,6 +457,7 @@ int usage_sum(const char *data, const struct usage_query *q, struct usage *ret, 
     int r = read_leases(&s, data, e);
     if (r >= 0 && q->footprints)
         r = read_footprints(&s, q->footprints, e);
+    ret->culled = ret->reserved; /* so far that of jobs, which have no idle time to cull */
     for (size_t i = 0; i < s.nspans; i++) {
         ret->reserved += s.spans[i].devices * (double)(s.spans[i].last - s.spans[i].first) / 1e6;
         ret->culled += s.spans[i].devices * s.spans[i].culled;

@@ -52,6 +52,10 @@ double usage_device_seconds(const struct usage_entry *u);
 /* Seconds that an entry has waited for any reason: in the queue, paused, or delayed. */
 double usage_waited_seconds(const struct usage_entry *u);
 
+/* False for unleased use and for jobs. The gaps between their entries mean nothing, because a job's
+ * name has a process ID, which a later job may get again. */
+bool usage_is_of_kernel(const struct usage_entry *u);
+
 /* Who runs this process: JupyterHub's name for them, else the system's. */
 const char *usage_user(void);
 
@@ -113,7 +117,7 @@ struct usage {
     /* What the same kernels would have held, each from the start of its first cell to the end of
      * its last and always as many devices as it ever had: all the time; and with gaps given back
      * after USAGE_CULL_S. In device-seconds. Neither counts what is held beyond the last cell,
-     * which favours them. */
+     * which favours them. Jobs and unleased use count as whole devices while they held any. */
     double reserved, culled;
     uint64_t unreadable; /* lines */
 };

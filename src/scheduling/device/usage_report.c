@@ -14,10 +14,10 @@ struct notebook_names {
 
 static void collect_name(void *arg, struct usage_entry *entry)
 {
-    json_object_set_new(arg, entry->kernel, json_string(entry->path));
+    json_set_str(arg, entry->kernel, entry->path);
     autofree char *key = xasprintf("%s %lld", entry->kernel, (long long)entry->count);
     if (entry->cell)
-        json_object_set_new(arg, key, json_string(entry->cell));
+        json_set_str(arg, key, entry->cell);
 }
 
 static void name_lease(struct notebook_names *names, struct usage_entry *entry)

@@ -35,7 +35,7 @@ struct gpu_meter {
     struct reading previous[DEVICE_MAX];
 };
 
-struct gpu_meter *gpu_meter_open(const struct gpu_meter_ops *ops, void *arg)
+struct gpu_meter *gpu_meter_open(const struct gpu_meter_ops *ops, void *arg, bool is_quiet)
 {
     struct nvml *nvml;
     if (nvml_open(NULL, &nvml, NULL) < 0)
@@ -45,6 +45,8 @@ struct gpu_meter *gpu_meter_open(const struct gpu_meter_ops *ops, void *arg)
     m->ops = ops;
     m->arg = arg;
     m->nvml = nvml;
+    for (size_t i = 0; i < DEVICE_MAX; i++)
+        m->counters[i].has_warned = is_quiet;
     return m;
 }
 

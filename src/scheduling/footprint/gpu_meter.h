@@ -24,8 +24,8 @@ struct gpu_meter_ops {
 };
 
 struct gpu_meter;
-/* Returns NULL without an NVIDIA driver. */
-struct gpu_meter *gpu_meter_open(const struct gpu_meter_ops *ops, void *arg);
+/* Returns NULL without an NVIDIA driver. With `is_quiet`, it does not log a counter that fails. */
+struct gpu_meter *gpu_meter_open(const struct gpu_meter_ops *ops, void *arg, bool is_quiet);
 void gpu_meter_close(struct gpu_meter *m); /* NULL-safe */
 
 /* Calls `give` for each process on each GPU, with its part of the energy since the last call. */

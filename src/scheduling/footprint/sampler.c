@@ -2,7 +2,6 @@
 
 #include <assert.h>
 #include <signal.h>
-#include <string.h>
 #include <sys/param.h>
 #include <uv.h>
 
@@ -146,9 +145,7 @@ static bool sample(struct track *t, int64_t now_us, int64_t own_total_us, bool s
  * driver. */
 static void note_unidentified(struct sampler *s, double joules)
 {
-    list_foreach(it, &s->tracks)
-    {
-        struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(struct track, t, &s->tracks, link) {
         if (t->gpus == SAMPLER_GPUS_METERED && t->driver.user && t->tally.activity.run) {
             tally_add(&t->tally, t->tally.now_us, 0,
                       (struct footprint_amounts){.gpu_unidentified_j = joules});
@@ -165,9 +162,7 @@ static void give_gpu_energy(void *arg, pid_t pid, double joules, bool measured)
         note_unidentified(s, joules);
         return;
     }
-    list_foreach(it, &s->tracks)
-    {
-        struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(struct track, t, &s->tracks, link) {
         if (!tree_meter_has(&t->tree, pid))
             continue;
         if (t->gpus == SAMPLER_GPUS_METERED)
@@ -180,9 +175,7 @@ static void give_gpu_energy(void *arg, pid_t pid, double joules, bool measured)
 static enum gpu_user_state find_state(void *arg, pid_t pid)
 {
     const struct sampler *s = arg;
-    list_foreach(it, &s->tracks)
-    {
-        const struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(const struct track, t, &s->tracks, link) {
         if (tree_meter_has(&t->tree, pid))
             return t->tally.activity.run ? GPU_USER_RUNNING : GPU_USER_IDLE;
     }
@@ -199,9 +192,7 @@ static void watch_driver(struct track *t)
 
 static bool needs_driver(const struct sampler *s)
 {
-    list_foreach(it, &s->tracks)
-    {
-        const struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(const struct track, t, &s->tracks, link) {
         if (t->gpus != SAMPLER_GPUS_LEASED && t->driver.user)
             return true;
     }
@@ -216,15 +207,13 @@ static void read_gpus(struct sampler *s)
         return;
     }
     if (!s->gpus && !s->lacks_driver)
-        s->gpus = gpu_meter_open(&ops, s);
+        s->gpus = gpu_meter_open(&ops, s, !s->claims); /* `reitos run` logs to a script's stderr */
     s->lacks_driver = !s->gpus;
     if (!s->gpus || sys.mono_us() - s->gpus_read_us < GPUS_EVERY_US)
         return;
     gpu_meter_read(s->gpus);
     s->gpus_read_us = sys.mono_us();
-    list_foreach(it, &s->tracks)
-    {
-        struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(struct track, t, &s->tracks, link) {
         if (t->gpus == SAMPLER_GPUS_GATED)
             set_leased(t, t->on_gpu);
         t->on_gpu = 0;
@@ -235,9 +224,7 @@ static void read_gpus(struct sampler *s)
 
 static struct track *find_track(const struct sampler *s, pid_t pid)
 {
-    list_foreach(it, &s->tracks)
-    {
-        struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(struct track, t, &s->tracks, link) {
         if (t->tree.root == pid)
             return t;
     }
@@ -296,9 +283,7 @@ static void apply_event(struct sampler *s, struct event *event)
 static int64_t sample_tracks(struct sampler *s, int64_t now_us, bool all)
 {
     int64_t next_us = INT64_MAX;
-    list_foreach(it, &s->tracks)
-    {
-        struct track *t = container_of(it, struct track, link);
+    list_foreach_entry(struct track, t, &s->tracks, link) {
         if (all || tally_next_sample_us(&t->tally) <= now_us) {
             int64_t own_us = proc_own_cpu_us(t->tree.root);
             bool surveys = all || !is_dormant(t, now_us, own_us);

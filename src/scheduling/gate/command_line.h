@@ -6,7 +6,8 @@
 
 /* As named_gpus.h, for this process's arguments and the Python scripts among them, up to 1 MiB of
  * each. What cannot be read names nothing. With `counts_hints`, the result is at least 1 if the
- * program seems to choose a GPU in another way, as with `--gpu 1`. Any thread. */
+ * program seems to choose a GPU in another way, as with `--gpu 1` or in a configuration file.
+ * Any thread. */
 unsigned command_line_named_gpus(bool counts_hints);
 
 #endif

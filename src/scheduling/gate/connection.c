@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
@@ -183,5 +184,10 @@ bool connection_request(enum gate_op op, unsigned value, void (*report)(const ch
 
 void connection_notify(enum gate_op op)
 {
+    /* The shim reads the page after any message. Many would fill the socket, and a request that
+     * cannot be sent counts as the shim's end. */
+    int unread;
+    if (op == GATE_CHANGED && is_connected() && ioctl(shim_fd, TIOCOUTQ, &unread) == 0 && unread)
+        return;
     send_message(op, 0); /* if this fails, the shim's next poll finds the change */
 }

@@ -3,6 +3,7 @@
 #include <dlfcn.h>
 #include <sched.h>
 #include <stddef.h>
+#include <unistd.h>
 
 #include "gate/backing.h"
 #include "gate/client.h"
@@ -15,6 +16,7 @@
 
 #define SLOT_STRIDE 16 /* consecutive threads write to different cache lines */
 #define ATTEMPTS_MAX 8 /* at a call for which the driver lacks memory */
+#define HAND_OVER_POLL_US 5000
 
 static struct hook {
     _Atomic(void *) real;
@@ -174,15 +176,31 @@ static int finish_call(const struct driver_call *call, struct meter_call *metere
     return 0;
 }
 
+/* Returns whether the process is off the GPU, and all its work has finished. During a hand-over,
+ * even a restore that will find no memory, that is unknown, so this waits for the outcome. */
+static bool await_drained(void)
+{
+    while (!client_page->drained) {
+        if (!reitos_gate_released() || !connection_is_open())
+            return false;
+        usleep(HAND_OVER_POLL_US);
+    }
+    return true;
+}
+
 /* Libraries abort if such a call fails, so an interrupt could not cancel its wait. But once the
  * process is checkpointed there is no work to order, and the call can succeed without the driver.
  */
 static bool skip_if_refused(const struct call_rule *rule)
 {
-    if (polls_without_lease(rule))
+    if (!(rule->traits & TRAIT_ORDERS_WORK) || polls_without_lease(rule))
         return false;
-    return rule->traits & TRAIT_ORDERS_WORK && client_admit(rule->kind, true) != 0 &&
-           client_page->drained && !meter_capturing();
+    int refusal = client_admit(rule->kind, true);
+    if (!refusal || meter_capturing())
+        return false;
+    if (refusal == CUDA_ERROR_DEINITIALIZED) /* an exit does not wait */
+        return client_page->drained;
+    return await_drained();
 }
 
 static int run_call(const struct driver_call *call)

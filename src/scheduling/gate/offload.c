@@ -4,7 +4,6 @@
 #include <string.h>
 #include <sys/param.h>
 #include <sys/syscall.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "gate/hooks.h"
@@ -19,6 +18,7 @@
 
 atomic_uint offload_calls;
 static atomic_bool is_started;
+static unsigned served; /* the `offload_step` that the thread serves; only it uses this */
 
 /* Fails if the shim has withdrawn or replaced the request `*seen`. */
 static bool take_step(unsigned *seen, enum gate_offload step)
@@ -69,10 +69,10 @@ static int await_work(struct region *r)
 
 /* ---- to the host ---- */
 
-static bool await_calls(unsigned request)
+static bool await_calls(void)
 {
     for (int i = 0; offload_calls && i < DRAIN_POLLS_MAX; i++) {
-        if (client_page->offload_step != request)
+        if (client_page->offload_step != served)
             return false;
         usleep(DRAIN_POLL_US);
     }
@@ -109,13 +109,9 @@ static uint64_t choose_regions(uint64_t chosen, bool is_blank)
     return chosen;
 }
 
-static int copy_to_host(struct region *r)
+static int reserve_host_copy(struct region *r)
 {
-    if (r->is_blank)
-        return 0;
-    if (!region_reserve_host_copy(r))
-        return GATE_OFFLOAD_NO_HOST_MEMORY;
-    return driver_calls()->copy_to_host(r->host_copy, r->address, r->size);
+    return r->is_blank || region_reserve_host_copy(r) ? 0 : GATE_OFFLOAD_NO_HOST_MEMORY;
 }
 
 /* A region that the driver does not unmap stays as it is, and is not counted as offloaded. */
@@ -127,25 +123,37 @@ static int free_on_device(struct region *r)
     return driver_calls()->release(r->handle);
 }
 
-static int move_out(unsigned *request)
+/* Each region is freed and reported at once, so that another process can start to fill it. */
+static int move_region_out(struct region *r)
+{
+    int result = r->is_blank ? 0 : driver_calls()->copy_to_host(r->host_copy, r->address, r->size);
+    if (result)
+        return result;
+    if (!take_step(&served, GATE_OFFLOAD_COMMITTED))
+        return GATE_OFFLOAD_BUSY;
+    result = free_on_device(r);
+    regions_publish();
+    client_notify_changed();
+    return result;
+}
+
+static int move_out(void)
 {
     uint64_t chosen = choose_regions(client_page->offloaded, true);
     choose_regions(chosen, false);
     int result = visit_moving(await_work);
-    if (result || (result = visit_moving(copy_to_host)))
+    if (result || (result = visit_moving(reserve_host_copy)))
         return result;
-    if (!take_step(request, GATE_OFFLOAD_COMMITTED))
-        return GATE_OFFLOAD_BUSY;
-    return visit_moving(free_on_device);
+    return visit_moving(move_region_out);
 }
 
 /* Waiting for the GPU's work would invalidate a graph that is being captured. */
-static int offload(unsigned *request)
+static int offload(void)
 {
-    if (!await_calls(*request) || meter_capturing())
+    if (!await_calls() || meter_capturing())
         return GATE_OFFLOAD_BUSY;
     regions_lock();
-    return finish_step(move_out(request));
+    return finish_step(move_out());
 }
 
 /* ---- back to the GPU ---- */
@@ -176,12 +184,15 @@ static int take_back(struct region *r)
     return 0;
 }
 
-static int reload(void)
+/* At least `target` bytes stay on the host. */
+static int reload(uint64_t target)
 {
     regions_lock();
+    uint64_t remaining = client_page->offloaded;
     foreach_region(r)
     {
-        r->is_moving = r->is_stale;
+        r->is_moving = r->is_stale && (!target || remaining >= target + r->size);
+        remaining -= r->is_moving && r->is_offloaded ? r->size : 0;
     }
     int result = visit_moving(put_on_device);
     if (!result)
@@ -192,7 +203,7 @@ static int reload(void)
         visit_moving(take_back);
     foreach_region(r)
     {
-        r->is_stale &= result != 0;
+        r->is_stale &= result || !r->is_moving;
     }
     return finish_step(result);
 }
@@ -209,7 +220,7 @@ int reitos_gate_offloaded(void)
     if (client_page->is_checkpointed && client_page->offloadable)
         return false;
     enum gate_offload step = gate_offload_step(client_page->offload_step);
-    return client_page->offloaded && step != GATE_OFFLOAD_IN;
+    return client_page->offloaded && (step != GATE_OFFLOAD_IN || client_page->prefetch_target);
 }
 
 /* The context can still read a region that has stayed on the GPU, and no work changes it. */
@@ -246,26 +257,27 @@ int reitos_gate_read_offloaded(char *target, uint64_t source, uint64_t size)
 
 /* ---- the thread ---- */
 
-static void serve_request(unsigned request)
+static void serve_request(void)
 {
-    bool is_leaving = gate_offload_step(request) == GATE_OFFLOAD_OUT;
-    int result = is_leaving ? offload(&request) : reload();
-    bool is_away = is_leaving ? client_page->offloaded != 0 : result != 0;
+    bool is_leaving = gate_offload_step(served) == GATE_OFFLOAD_OUT;
+    uint64_t target = client_page->prefetch_target;
+    int result = is_leaving ? offload() : reload(target);
+    bool is_away = is_leaving ? client_page->offloaded != 0 : result || target;
     client_page->offload_result = result;
     client_note_error(result);
-    take_step(&request, is_away ? GATE_OFFLOAD_AWAY : GATE_OFFLOAD_NONE);
+    take_step(&served, is_away ? GATE_OFFLOAD_AWAY : GATE_OFFLOAD_NONE);
     client_notify_changed();
 }
 
 static void *serve_requests(void *unused)
 {
     for (;;) {
-        unsigned request = client_page->offload_step;
-        enum gate_offload step = gate_offload_step(request);
+        served = client_page->offload_step;
+        enum gate_offload step = gate_offload_step(served);
         if (step == GATE_OFFLOAD_OUT || step == GATE_OFFLOAD_IN)
-            serve_request(request);
+            serve_request();
         else
-            syscall(SYS_futex, &client_page->offload_step, FUTEX_WAIT, request, NULL, NULL, 0);
+            syscall(SYS_futex, &client_page->offload_step, FUTEX_WAIT, served, NULL, NULL, 0);
     }
     return unused;
 }
@@ -283,6 +295,7 @@ bool offload_return_alone(void)
     static int polls; /* of all calls, because libraries repeat one that has failed */
     for (; polls < RETURN_POLLS_MAX && offload_is_engaged(); polls++) {
         unsigned request = client_page->offload_step;
+        client_page->prefetch_target = 0;
         if (gate_offload_step(request) == GATE_OFFLOAD_AWAY && take_step(&request, GATE_OFFLOAD_IN))
             syscall(SYS_futex, &client_page->offload_step, FUTEX_WAKE, 1, NULL, NULL, 0);
         usleep(RETURN_POLL_US);

@@ -5,13 +5,17 @@
  *
  * 1. The shim sets `offload_target`, asks for GATE_OFFLOAD_OUT, and closes the gate.
  * 2. A native thread waits until no call is inside the driver, and the GPU's work has finished. It
- *    chooses regions up to the target, unused ones first, and copies those that hold data.
- * 3. It commits, unmaps the regions, and reports GATE_OFFLOAD_AWAY. The program's other threads run
- *    on, and wait in the gate at their next use of the GPU. The shim may repeat step 1 for more.
- * 4. With a new lease, the shim asks for GATE_OFFLOAD_IN, and opens the gate after the answer.
+ *    chooses regions up to the target, unused ones first, and reserves host memory for the others.
+ * 3. It copies and unmaps one region after the other, and commits before the first unmapping. Then
+ *    it reports GATE_OFFLOAD_AWAY. The program's other threads run on, and wait in the gate at
+ *    their next use of the GPU. The shim may repeat step 1 for more.
+ * 4. While the process waits for a lease, the shim may set `prefetch_target` and ask for
+ *    GATE_OFFLOAD_IN. The thread reloads what exceeds the target, and reports GATE_OFFLOAD_AWAY.
+ * 5. With a new lease, the shim asks for GATE_OFFLOAD_IN, and opens the gate after the answer.
  *
- * Before the commit, any failure leaves the memory as it was, and the shim may withdraw. If step 4
- * fails, the process stays offloaded with its copies, and the step can be repeated.
+ * Before the commit, any failure leaves the memory as it was, and the shim may withdraw. After it,
+ * each region is on the GPU or has a complete host copy. If step 4 or 5 fails, the process stays
+ * offloaded with its copies, and the step can be repeated.
  */
 #ifndef REITOS_GATE_OFFLOAD_H
 #define REITOS_GATE_OFFLOAD_H
@@ -39,8 +43,8 @@ static inline bool offload_is_engaged(void)
 bool offload_return_alone(void);
 void offload_reset_after_fork(void);
 
-/* Whether there is memory to offload; whether some is on the host and not yet on its way back, and
- * the rest is not in a checkpoint of the driver. */
+/* Whether there is memory to offload; whether some is on the host and is to stay there until a
+ * lease, and the rest is not in a checkpoint of the driver. */
 GATE_EXPORT int reitos_gate_offloadable(void);
 GATE_EXPORT int reitos_gate_offloaded(void);
 /* Declares that a range holds no data, so that its regions are offloaded without a copy. `stamp` is

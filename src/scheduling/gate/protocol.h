@@ -155,7 +155,9 @@ struct gate_page {
      * `moves` is incremented afterwards. Only a process that sees one GPU is moved. */
     atomic_uint moves;
     char moved_to[GATE_UUID_MAX];
-    atomic_uint drained; /* set by the shim: it is checkpointed, so its GPU work has finished */
+    /* Set by the shim: it is checkpointed or offloaded, so its GPU work has finished. It is 0 while
+     * the driver restores it, because calls that were blocked in there may then submit more. */
+    atomic_uint drained;
     /* Set by the shim, if `knows_neighbours`: the bytes that other tenants would give up, and what
      * `allocated` can reach without that. */
     atomic_uint knows_neighbours;
@@ -177,6 +179,8 @@ struct gate_page {
     atomic_bool is_reordered; /* set by the shim, before GATE_WELCOME; see claims.h */
     /* Set by the shim, from before a checkpoint until after its restore: driver calls may block. */
     atomic_bool is_checkpointed;
+    atomic_bool can_prefetch;         /* set by the process: it heeds the next field */
+    _Atomic uint64_t prefetch_target; /* set by the shim: the bytes that a reload is to leave */
 };
 
 /* The size of the page's file, which a shim of the previous release insists on. The later fields

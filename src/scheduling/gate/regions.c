@@ -20,7 +20,7 @@ void regions_lock(void)
     pthread_mutex_lock(&lock);
 }
 
-void regions_unlock(void)
+void regions_publish(void)
 {
     uint64_t offloadable = 0, offloaded = 0;
     foreach_region(r)
@@ -32,6 +32,12 @@ void regions_unlock(void)
     }
     client_page->offloadable = offloadable;
     client_page->offloaded = offloaded;
+    client_page->can_prefetch = true;
+}
+
+void regions_unlock(void)
+{
+    regions_publish();
     pthread_mutex_unlock(&lock);
 }
 

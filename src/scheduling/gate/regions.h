@@ -35,7 +35,8 @@ struct region {
 #define foreach_region(r) for (struct region *r = regions_first(); r; r = r->next) /* NOLINT */
 
 void regions_lock(void);
-void regions_unlock(void); /* publishes `offloadable` and `offloaded` in the shared page */
+void regions_unlock(void);  /* also publishes */
+void regions_publish(void); /* sets `offloadable` and `offloaded` in the shared page */
 void regions_reset_after_fork(void);
 
 struct region *regions_first(void);

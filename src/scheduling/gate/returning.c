@@ -30,28 +30,32 @@ static void ignore_status(const char *text)
     (void)text;
 }
 
-bool returning_request(enum gate_op op, unsigned value, struct gate_message *reply)
+static bool request_silently(enum gate_op op, unsigned value, struct gate_message *reply)
 {
-    if (!is_returning)
-        return connection_request(op, value, client_report, reply);
-    unsigned started_ms = now_ms();
     struct sigaction on_interrupt = make_fatal(SIGINT);
     struct sigaction on_termination = make_fatal(SIGTERM);
     value &= ~(unsigned)GATE_GROW_NO_QUEUE; /* the run needs all of its memory back */
     bool connected = connection_request(op, value, ignore_status, reply);
     sigaction(SIGINT, &on_interrupt, NULL);
     sigaction(SIGTERM, &on_termination, NULL);
+    return connected;
+}
+
+bool returning_request(enum gate_op op, unsigned value, struct gate_message *reply)
+{
+    unsigned started_ms = now_ms();
+    bool connected = is_returning ? request_silently(op, value, reply)
+                                  : connection_request(op, value, client_report, reply);
     waited_ms += now_ms() - started_ms;
     return connected;
 }
 
-void reitos_gate_begin_return(void)
+void reitos_gate_set_returning(int on)
 {
-    is_returning = true;
+    is_returning = on;
 }
 
-unsigned reitos_gate_end_return(void)
+unsigned reitos_gate_waited_ms(void)
 {
-    is_returning = false;
     return waited_ms;
 }

@@ -10,7 +10,8 @@
 /* As connection_request(), with client_report(). A returning script prints no status. */
 bool returning_request(enum gate_op op, unsigned value, struct gate_message *reply);
 
-GATE_EXPORT void reitos_gate_begin_return(void);
-GATE_EXPORT unsigned reitos_gate_end_return(void); /* returns the milliseconds that it has waited */
+GATE_EXPORT void reitos_gate_set_returning(int on);
+/* The duration of all requests that have ended, whether or not the process was returning. */
+GATE_EXPORT unsigned reitos_gate_waited_ms(void);
 
 #endif

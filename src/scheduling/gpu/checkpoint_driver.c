@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/formats/text.h"
+
 #define LOCK_TIMEOUT_MS 5000 /* for submitted GPU work to finish */
 #define INVALID_VALUE 1
 #define NOT_FOUND 500
@@ -171,7 +173,7 @@ static bool parse_uuid(const char *text, struct uuid *ret)
     static const char digits[] = "0123456789abcdef";
     struct uuid uuid = {0};
     size_t count = 0;
-    if (strncmp(text, "GPU-", 4) != 0)
+    if (!text_starts_with(text, "GPU-"))
         return false;
     for (text += 4; *text; text++) {
         const char *digit = strchr(digits, *text);

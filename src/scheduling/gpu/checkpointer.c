@@ -318,9 +318,7 @@ static bool can_overlap(const struct request *a, const struct request *b)
 static bool can_start(const struct checkpointer *c, const struct request *r)
 {
     uint64_t reserved = 0; /* host memory that running releases may still take */
-    list_foreach(it, &c->queue)
-    {
-        const struct request *other = container_of(it, struct request, link);
+    list_foreach_entry(const struct request, other, &c->queue, link) {
         if (!other->helper)
             continue;
         if (!can_overlap(other, r))
@@ -339,9 +337,7 @@ static bool can_start(const struct checkpointer *c, const struct request *r)
 
 static struct request *next_request(const struct checkpointer *c)
 {
-    list_foreach(it, &c->queue)
-    {
-        struct request *r = container_of(it, struct request, link);
+    list_foreach_entry(struct request, r, &c->queue, link) {
         if (!r->helper && can_start(c, r))
             return r;
     }
@@ -350,9 +346,7 @@ static struct request *next_request(const struct checkpointer *c)
 
 static struct helper *find_idle_helper(const struct checkpointer *c)
 {
-    list_foreach(it, &c->helpers)
-    {
-        struct helper *h = container_of(it, struct helper, link);
+    list_foreach_entry(struct helper, h, &c->helpers, link) {
         if (!h->request)
             return h;
     }
@@ -472,9 +466,7 @@ struct checkpoint_estimate checkpointer_estimate(const struct checkpointer *c, u
 
 void checkpointer_keep_helpers(struct checkpointer *c)
 {
-    list_foreach(it, &c->helpers)
-    {
-        struct helper *h = container_of(it, struct helper, link);
+    list_foreach_entry(struct helper, h, &c->helpers, link) {
         if (h->ready && !h->request && !c->trust.fault)
             set_deadline(h, IDLE_TIMEOUT_MS);
     }
@@ -518,9 +510,7 @@ void checkpointer_cancel(struct checkpointer *c, const void *arg)
 {
     static const struct checkpoint_reply died = {.result = CHECKPOINT_BROKEN,
                                                  .reason = "the process died"};
-    list_foreach(it, &c->queue)
-    {
-        struct request *r = container_of(it, struct request, link);
+    list_foreach_entry(struct request, r, &c->queue, link) {
         struct helper *h = r->helper;
         if (r->arg != arg)
             continue;
@@ -542,9 +532,7 @@ void checkpointer_stop_idle(struct checkpointer *c)
     c->move_test = SELF_TEST_DUE; /* for the new set of GPUs */
     if (c->self_test == SELF_TEST_RUNNING)
         postpone_self_test(c, "the set of GPUs has changed");
-    list_foreach(it, &c->helpers)
-    {
-        struct helper *h = container_of(it, struct helper, link);
+    list_foreach_entry(struct helper, h, &c->helpers, link) {
         h->retiring = true;
         if (!h->request)
             stop_helper(h);

@@ -47,8 +47,9 @@ void driver_trust_revoke(struct driver_trust *trust, const char *what,
     else
         trust->fault = xasprintf("%s; run reitos doctor --gpu", cause);
     log_warn("GPU checkpoints are off", "reason", trust->fault, NULL);
-    trust->notice = xasprintf("GPU checkpoints are off, because %s. An idle kernel now releases "
-                              "its GPU by offloading, or by restarting from its saved state.",
+    trust->notice = xasprintf("The driver's GPU swapping is off, because %s. Saving is not "
+                              "affected. An idle kernel now releases its GPU by offloading, or by "
+                              "restarting from its saved state.",
                               trust->fault);
 }
 

@@ -255,9 +255,7 @@ int gate_server_open(uv_loop_t *loop, const char *path, const struct gate_server
 
 void gate_server_close(struct gate_server *server)
 {
-    list_foreach(it, &server->processes)
-    {
-        struct gate_process *p = container_of(it, struct gate_process, link);
+    list_foreach_entry(struct gate_process, p, &server->processes, link) {
         assert(!p->tenant);
         gate_process_free(p);
     }

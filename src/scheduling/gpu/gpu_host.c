@@ -25,9 +25,7 @@
 static unsigned device_load(struct gpu_host *host, uint64_t device)
 {
     unsigned load = residency_withheld_devices(host->lend) & device ? LOAD_FOREIGN : 0;
-    list_foreach(it, &host->tenants)
-    {
-        const struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(const struct gpu_tenant, t, &host->tenants, link) {
         load += residency_load(t->loan, gpu_tenant_home(t), device);
     }
     return load + residency_load_elsewhere(host->lend, device);
@@ -151,9 +149,7 @@ static uint64_t assign_devices(const struct gpu_tenant *t, struct gate_naming na
 
 static struct gpu_tenant *find_existing_tenant(struct gpu_host *host, const char *name)
 {
-    list_foreach(it, &host->tenants)
-    {
-        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(struct gpu_tenant, t, &host->tenants, link) {
         if (!strcmp(t->loan->kernel, name))
             return t;
     }
@@ -276,7 +272,7 @@ int gpu_host_enable(struct gpu_host *host, int64_t checkpoint_timeout_s, struct 
 void gpu_host_describe(const struct gpu_host *host, json_t *model)
 {
     if (host->fault)
-        json_object_set_new(model, "fault", json_string(host->fault));
+        json_set_str(model, "fault", host->fault);
     if (is_enabled(host))
         json_object_set_new(model, "gate",
                             json_pack("{s:s,s:s,s:s?}", "socket", host->socket_path, "library",
@@ -289,27 +285,26 @@ void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const ch
 {
     char visible[GATE_TEXT_MAX] = "";
     if (hotplug_pool_broker(host->lend)) /* for reitos.compose() */
-        json_object_set_new(env, "REITOS_BROKER", json_string(hotplug_pool_broker(host->lend)));
+        json_set_str(env, "REITOS_BROKER", hotplug_pool_broker(host->lend));
     if (!lend_gpus(host->lend))
         return;
     if (is_enabled(host)) {
         const char *others = json_get_str(env, "LD_PRELOAD", "");
         json_object_set_new(env, "LD_PRELOAD",
                             json_sprintf("%s%s%s", host->library_path, *others ? ":" : "", others));
-        json_object_set_new(env, GATE_ENV_SOCKET, json_string(host->socket_path));
-        json_object_set_new(env, GATE_ENV_TENANT, json_string(tenant ? tenant : ""));
+        json_set_str(env, GATE_ENV_SOCKET, host->socket_path);
+        json_set_str(env, GATE_ENV_TENANT, tenant ? tenant : "");
         json_object_set_new(env, GATE_ENV_HOST_GPUS,
                             json_sprintf("%u", residency_gpu_count(host->lend)));
         /* Once CUDA is initialized, a process cannot see a GPU that is attached later. */
         if (hotplug_pool_broker(host->lend) && !json_object_get(env, NVML_CHECK_ENV))
-            json_object_set_new(env, NVML_CHECK_ENV, json_string("1"));
+            json_set_str(env, NVML_CHECK_ENV, "1");
         visible_placeholder(gpus ? gpus : 1, visible);
         for (size_t i = 0; i < COUNTOF(gate_defaults); i++)
             if (!json_object_get(env, gate_defaults[i].name))
-                json_object_set_new(env, gate_defaults[i].name,
-                                    json_string(gate_defaults[i].value));
+                json_set_str(env, gate_defaults[i].name, gate_defaults[i].value);
     }
-    json_object_set_new(env, VISIBLE_ENV, json_string(visible));
+    json_set_str(env, VISIBLE_ENV, visible);
 }
 
 bool gpu_host_owns_pid(void *host, int64_t pid)

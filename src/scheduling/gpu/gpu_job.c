@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/messages.h"
 #include "base/sys.h"
@@ -22,7 +23,7 @@
 
 static bool is_run_job(const struct gpu_tenant *tenant)
 {
-    return !strncmp(tenant->loan->kernel, GATE_RUN_PREFIX, strlen(GATE_RUN_PREFIX));
+    return text_starts_with(tenant->loan->kernel, GATE_RUN_PREFIX);
 }
 
 void job_release(struct gpu_job *job)
@@ -138,12 +139,19 @@ static uint64_t choose_first_gpu(const struct gpu_tenant *tenant, const struct g
     return p->claimable & -p->claimable;
 }
 
+static bool is_alive(const struct gate_process *p)
+{
+    return !is_exiting(p);
+}
+
 bool gpu_job_welcome_run(struct gpu_tenant *tenant, struct gate_process *p)
 {
     if (!is_run_job(tenant))
         return false;
     p->claimable = residency_responding_devices(tenant->host->lend);
-    if (!(tenant->first_gpu & p->claimable))
+    /* A job can outlive its programs. One that has ended must not renumber a GPU that is named. */
+    bool names_own_gpu = p->naming.count && !find_process(tenant, is_alive);
+    if (names_own_gpu || !(tenant->first_gpu & p->claimable))
         tenant->first_gpu = choose_first_gpu(tenant, p);
     uint64_t last = p->claimable & (tenant->first_gpu - 1);
     p->rotation = __builtin_popcountll(last);
@@ -257,8 +265,7 @@ struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
     size_t length = 0;
     while (name[length] > ' ' && name[length] <= '~')
         length++;
-    if (name[length] || length >= JOB_NAME_SIZE ||
-        strncmp(name, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX)) != 0)
+    if (name[length] || length >= JOB_NAME_SIZE || !text_starts_with(name, GATE_JOB_PREFIX))
         return NULL;
     struct gpu_job *job = xcalloc(1, sizeof *job);
     memcpy(job->name, name, length + 1);
@@ -278,9 +285,7 @@ struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
 
 struct gpu_job *job_find(struct gpu_host *host, const char *name)
 {
-    list_foreach(it, &host->tenants)
-    {
-        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(struct gpu_tenant, t, &host->tenants, link) {
         if (t->ops == &job_ops && !strcmp(t->loan->kernel, name))
             return container_of(t, struct gpu_job, tenant);
     }

@@ -1,6 +1,5 @@
 #include "gpu/gpu_tenant.h"
 
-#include <assert.h>
 #include <string.h>
 #include <sys/param.h>
 
@@ -102,7 +101,7 @@ static void estimate_costs(const struct checkpointer *c, struct loan_tenant *ten
 
 static bool can_pause(const struct gpu_tenant *t)
 {
-    return gpu_tenant_can_checkpoint(t) || tenant_can_offload(t);
+    return (gpu_tenant_can_checkpoint(t) && !tenant_is_stuck(t)) || tenant_can_offload(t);
 }
 
 static void publish_residency(struct gpu_tenant *t)
@@ -134,6 +133,7 @@ static void publish_residency(struct gpu_tenant *t)
                               .offload_us = MIN(tenant_offload_cost_us(t), LEASE_HANDOVER_MAX_US),
                               .context = tenant_context_share(t),
                               .exit = t->exit,
+                              .prefetches = tenant_prefetch_device(t),
                               .movable = tenant_movable_devices(t)};
     tenant.traits.residue = tenant.can_checkpoint ? 0 : tenant.traits.unmovable;
     if (tenant.traits.residue)
@@ -229,6 +229,12 @@ static bool continue_pause(struct gpu_tenant *t, int64_t now)
     return true;
 }
 
+static void finish_pause(struct gpu_tenant *t)
+{
+    t->preempted_us = 0;
+    residency_finish_preemption(t->host->lend, t->loan);
+}
+
 /* Has the owner free the memory of an idle tenant that the driver cannot swap out, and for which
  * offloading is not enough. Returns whether requests must wait. */
 static bool release_without_driver(struct gpu_tenant *t, int64_t now)
@@ -252,8 +258,7 @@ static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
     if (loan_status(t->loan)->preempting) {
         if (continue_pause(t, now))
             return true;
-        t->preempted_us = 0;
-        residency_finish_preemption(t->host->lend, t->loan);
+        finish_pause(t);
     }
     if (loan_status(t->loan)->unconfirmed)
         return true;
@@ -383,8 +388,10 @@ static void end_unused_lease(struct gpu_tenant *t, int64_t now)
     if (loan_status(loan)->suspending && find_process(t, has_context))
         return; /* a long save makes no CUDA calls */
     if (!loan_pid(loan) || !find_process(t, has_context) ||
-        now - t->used_us > t->ops->idle_timeout_us(loan->arg))
+        now - t->used_us > t->ops->idle_timeout_us(loan->arg)) {
+        loan->lapsed = loan_loss(loan);
         t->ops->release(loan->arg);
+    }
 }
 
 /* The lease measures the time in the queue and in a pause. This adds all other waiting. */
@@ -575,6 +582,20 @@ static void sample_activity(struct gpu_tenant *t, int64_t now)
     }
 }
 
+/* A release goes before the tenant's own requests, and neither starts during a copy. */
+static void take_next_step(struct gpu_tenant *t, bool shrinking, int64_t now)
+{
+    if (tenant_can_finish_pause_early(t))
+        finish_pause(t);
+    if (t->target || find_process(t, is_copying) || release_if_wanted(t, shrinking, now))
+        return;
+    tenant_prefetch(t);
+    if (gpu_tenant_waits(t))
+        serve_requests(t, now);
+    else
+        end_unused_lease(t, now);
+}
+
 static void reconcile(void *arg)
 {
     struct gpu_tenant *t = arg;
@@ -594,12 +615,7 @@ static void reconcile(void *arg)
     publish_residency(t);
     announce_pause(t, now);
     tenant_report_hidden_gpus(t);
-    if (!t->target && !find_process(t, is_copying) && !release_if_wanted(t, shrinking, now)) {
-        if (gpu_tenant_waits(t))
-            serve_requests(t, now);
-        else
-            end_unused_lease(t, now);
-    }
+    take_next_step(t, shrinking, now);
     publish_residency(t);
     tenant_publish_limits(t);
     report_poisoned_context(t);

@@ -84,15 +84,16 @@ struct gpu_tenant {
         int64_t since_us, cpu_us; /* the running cell has used no CPU time since then */
         bool restored;            /* for that reason, during this cell */
     } stall;
-    struct {                 /* of tenant_offload.c; times as above */
-        int64_t started_us;  /* the attempt in progress */
-        int64_t deadline_us; /* of that attempt */
-        bool has_asked;      /* that attempt has reached the processes */
-        bool is_planned;     /* the present pause is to be made by offloading */
-        uint64_t park_at;    /* the boundary at which its ranks wait; 0: none */
-        int64_t finished_us; /* a process was last offloaded */
-        int64_t retry_us;    /* no attempt starts before this */
-        unsigned failures;   /* in a row */
+    struct {                      /* of tenant_offload.c; times as above */
+        int64_t started_us;       /* the attempt in progress */
+        int64_t deadline_us;      /* of that attempt */
+        int64_t copy_deadline_us; /* of the last request; it outlasts a failed attempt */
+        bool has_asked;           /* that attempt has reached the processes */
+        bool is_planned;          /* the present pause is to be made by offloading */
+        uint64_t park_at;         /* the boundary at which its ranks wait; 0: none */
+        int64_t finished_us;      /* a process was last offloaded */
+        int64_t retry_us;         /* no attempt starts before this */
+        unsigned failures;        /* in a row */
     } offload;
 };
 

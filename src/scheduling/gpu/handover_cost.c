@@ -3,12 +3,14 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
+#include "base/formats/number.h"
+
 #define SPREAD_MIB 512 /* sizes that are closer say more about noise than about bandwidth */
 
 static int compare(const void *left, const void *right)
 {
     int64_t a = *(const int64_t *)left, b = *(const int64_t *)right;
-    return (a > b) - (a < b);
+    return COMPARE(a, b);
 }
 
 static int64_t nth_smallest(int64_t *values, size_t count, size_t n)

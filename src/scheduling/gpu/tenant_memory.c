@@ -62,9 +62,7 @@ static uint64_t usable(const struct gpu_tenant *t)
 static struct footprint neighbours(const struct gpu_tenant *t, uint64_t device)
 {
     struct footprint sum = residency_footprint_elsewhere(t->host->lend, device);
-    list_foreach(it, &t->host->tenants)
-    {
-        const struct gpu_tenant *other = container_of(it, struct gpu_tenant, link);
+    list_foreach_entry(const struct gpu_tenant, other, &t->host->tenants, link) {
         if (other != t)
             residency_add_footprint(&sum, other->loan, device);
     }
@@ -513,6 +511,8 @@ static void start_trim(struct gpu_tenant *t, int64_t now)
 static void shrink_idle_share(struct gpu_tenant *t)
 {
     uint64_t left = loan_idle_devices(t->loan);
+    if (tenant_is_prefetching(t) && !residency_wanted(t->loan))
+        return;
     if (left && tenant_is_offloaded(t)) {
         residency_shrink_idle(t->host->lend, t->loan, MAX(tenant_kept_share(t), 1));
         return;

@@ -7,9 +7,13 @@
  * loan's `keep_share`. If that share falls later, it asks again. Under the next lease,
  * tenant_reload() brings each process back, and the ranks leave their boundary together.
  *
- * If a rank does not arrive, or a process fails or is late, the attempt ends and the tenant stays
- * as it was. It cannot be offloaded for a time that doubles with each failure, so the scheduler
- * tries the next method. A reload that fails is repeated, and the process keeps its copy meanwhile.
+ * A GPU copies in both directions at once. So a tenant with one process gives up its share piece by
+ * piece, and one that waits for those pieces prefetches its own memory into them.
+ *
+ * If a rank does not arrive, or a process fails or is late, the attempt ends. The tenant takes back
+ * any pieces that have moved under its next lease. It cannot be offloaded for a time that doubles
+ * with each failure, or while a process is stuck in mid-copy, so the scheduler tries the next
+ * method. A reload that fails is repeated, and the process keeps its copy meanwhile.
  */
 #include <assert.h>
 #include <limits.h>
@@ -99,11 +103,18 @@ static bool lacks_peers(const struct gate_process *p)
     return is_rank(p) && p->page->group_size != count;
 }
 
+/* Returns NULL unless the tenant has exactly one process. */
+static struct gate_process *find_only_process(const struct gpu_tenant *t)
+{
+    struct gate_process *first = next_process(t, &t->processes);
+    return first && !next_process(t, &first->tenant_link) ? first : NULL;
+}
+
 /* A kernel without a running cell or child processes is in no collective. */
 static bool is_at_rest(const struct gpu_tenant *t)
 {
-    const struct gate_process *first = next_process(t, &t->processes);
-    if (!t->ops->is_own_process || !first || next_process(t, &first->tenant_link))
+    const struct gate_process *first = find_only_process(t);
+    if (!t->ops->is_own_process || !first)
         return false;
     bool has_peers = is_rank(first) && first->page->group_size > 1;
     return t->ops->is_own_process(t->loan->arg, first->pid) && !t->ops->is_busy(t->loan->arg) &&
@@ -133,8 +144,9 @@ static uint32_t find_residue(const struct gpu_tenant *t, bool is_expected)
 
 uint64_t tenant_offloaded_bytes(const struct gate_process *p)
 {
-    bool is_staying_away = p->offload == OFFLOAD_AWAY || p->offload == OFFLOAD_LEAVING;
-    return is_staying_away ? MIN(p->page->offloaded, tenant_process_bytes(p)) : 0;
+    uint64_t bytes =
+        p->offload == OFFLOAD_RETURNING ? p->page->prefetch_target : p->page->offloaded;
+    return p->offload == OFFLOAD_NONE ? 0 : MIN(bytes, tenant_process_bytes(p));
 }
 
 static bool is_away(const struct gate_process *p)
@@ -152,9 +164,23 @@ bool tenant_is_offloaded(const struct gpu_tenant *t)
     return find_process(t, is_away) && !find_process(t, is_still_here);
 }
 
+/* Once it has freed a piece, its request cannot be withdrawn. */
+static bool is_late(const struct gate_process *p)
+{
+    return is_copying(p) && p->offload == OFFLOAD_LEAVING &&
+           sys.mono_us() > p->tenant->offload.copy_deadline_us;
+}
+
+bool tenant_is_stuck(const struct gpu_tenant *t)
+{
+    return find_process(t, is_late);
+}
+
 bool tenant_can_offload(const struct gpu_tenant *t)
 {
     if (!is_enabled(t) || sys.mono_us() < t->offload.retry_us || find_process(t, is_poisoned))
+        return false;
+    if (tenant_is_stuck(t))
         return false;
     if (!find_process(t, is_still_here) && !find_process(t, is_away))
         return false;
@@ -175,13 +201,17 @@ uint32_t tenant_unmovable_share(const struct gpu_tenant *t)
     return tenant_is_offloaded(t) ? tenant_kept_share(t) : 0;
 }
 
-/* The pause of a cell with a resource request stops its processes. They could not free more later,
- * so everything must go at once. */
+/* The pause of a cell with a resource request stops its processes, which then copy nothing. */
+static bool is_stopped_by_pause(const struct gpu_tenant *t)
+{
+    return !t->loan->implicit && t->ops->is_own_process;
+}
+
+/* Processes that will be stopped could not free more later, so everything must go at once. */
 static uint32_t find_keep_share(const struct gpu_tenant *t)
 {
     const struct loan_status *s = loan_status(t->loan);
-    bool will_be_stopped = s->preempting && !t->loan->implicit && t->ops->is_own_process;
-    return will_be_stopped ? 0 : s->keep_share;
+    return s->preempting && is_stopped_by_pause(t) ? 0 : s->keep_share;
 }
 
 static uint32_t find_missing_share(const struct gpu_tenant *t)
@@ -360,7 +390,7 @@ static void ask_processes(struct gpu_tenant *t, int64_t now)
     }
     log_info("offloading GPU memory", "tenant", t->loan->kernel, NULL);
     t->offload.has_asked = true;
-    t->offload.deadline_us =
+    t->offload.deadline_us = t->offload.copy_deadline_us =
         now + COPY_TIMEOUT_US + (int64_t)(bytes >> 20) * COPY_TIMEOUT_US_PER_GIB / 1024;
     foreach_process(p, t) /* before any process frees memory, which would change the parts */
     {
@@ -371,6 +401,7 @@ static void ask_processes(struct gpu_tenant *t, int64_t now)
         if (!can_free_more(p))
             continue;
         p->checkpoint_bytes = tenant_offloaded_bytes(p);
+        p->page->prefetch_target = 0;
         send_request(p, GATE_OFFLOAD_OUT);
     }
     gpu_tenant_revoke(t);
@@ -411,6 +442,18 @@ bool tenant_offload(struct gpu_tenant *t, int64_t now)
     if (await_ranks(t, now) && !awaits_boundary(t, now))
         ask_processes(t, now);
     return t->offload.deadline_us != 0;
+}
+
+bool tenant_can_finish_pause_early(const struct gpu_tenant *t)
+{
+    const struct gate_process *p = find_only_process(t);
+    if (!loan_status(t->loan)->preempting)
+        return false;
+    if (tenant_is_stuck(t))
+        return true;
+    if (!p || is_stopped_by_pause(t))
+        return false;
+    return p->offload == OFFLOAD_LEAVING && t->loan->tenant.is_offloaded;
 }
 
 /* ---- answers ---- */
@@ -457,6 +500,12 @@ static void finish_returning(struct gpu_tenant *t, struct gate_process *p, enum 
         return;
     }
     p->offload = OFFLOAD_AWAY;
+    p->checkpoint_bytes = tenant_offloaded_bytes(p);
+    if (p->page->prefetch_target) { /* a lasting failure is handled under the lease */
+        if (p->page->offload_result)
+            t->restore_us = sys.mono_us() + RELOAD_RETRY_US;
+        return;
+    }
     bool lacks_memory = p->page->offload_result == OUT_OF_MEMORY;
     if (!lacks_memory || !tenant_widen_margin(t))
         t->restore_us = sys.mono_us() + RELOAD_RETRY_US;
@@ -523,18 +572,57 @@ void tenant_review_offloading(struct gpu_tenant *t, int64_t now)
         set_parking(t, 0);
     foreach_process(p, t)
     {
-        p->awaits_reload = p->offload == OFFLOAD_AWAY && is_parked(p);
+        p->awaits_reload = p->offload != OFFLOAD_LEAVING && is_away(p) && is_parked(p);
     }
 }
 
 /* ---- back to the GPU ---- */
 
+/* `remaining` bytes stay on the host. */
+static void ask_to_reload(struct gate_process *p, uint64_t remaining)
+{
+    if (p->offload != OFFLOAD_AWAY || sys.mono_us() < p->tenant->restore_us)
+        return;
+    p->checkpoint_bytes = tenant_offloaded_bytes(p);
+    p->page->prefetch_target = remaining;
+    send_request(p, GATE_OFFLOAD_IN);
+}
+
+/* A tenant that could not offload the memory again must not take it before its turn. */
+uint64_t tenant_prefetch_device(const struct gpu_tenant *t)
+{
+    const struct gate_process *p = find_only_process(t);
+    enum loan_state state = loan_state(t->loan);
+    if (!p || !p->page->can_prefetch || !is_away(p) || p->checkpointed ||
+        p->devices & (p->devices - 1))
+        return 0;
+    bool is_waiting = state == LOAN_WAITS || (state == LOAN_STOPPED && !is_stopped_by_pause(t));
+    return is_waiting && needs_gpu(p) && tenant_can_offload(t) ? p->devices : 0;
+}
+
+/* A share that the scheduler has not raised may be larger than the one that a broker has booked. */
+bool tenant_is_prefetching(const struct gpu_tenant *t)
+{
+    uint64_t left = loan_idle_devices(t->loan);
+    return loan_status(t->loan)->has_grown && left && left == tenant_prefetch_device(t);
+}
+
+/* The last piece waits for the lease, so that the process counts as offloaded until then. */
+void tenant_prefetch(struct gpu_tenant *t)
+{
+    uint32_t share = loan_status(t->loan)->left_share;
+    if (!tenant_is_prefetching(t) || share <= tenant_kept_share(t))
+        return;
+    struct gate_process *p = find_only_process(t);
+    uint64_t allowed = residency_usable(t->host->lend, p->devices) * share / SCHED_WHOLE;
+    uint64_t remaining = MAX(tenant_process_bytes(p), allowed + 1) - allowed;
+    if (remaining != p->page->prefetch_target) /* the rest of the share is less than a piece */
+        ask_to_reload(p, remaining);
+}
+
 bool tenant_reload(struct gpu_tenant *t, struct gate_process *p)
 {
     assert(loan_granted(t->loan));
-    if (p->offload == OFFLOAD_AWAY && sys.mono_us() >= t->restore_us) {
-        p->checkpoint_bytes = tenant_offloaded_bytes(p);
-        send_request(p, GATE_OFFLOAD_IN);
-    }
+    ask_to_reload(p, 0);
     return p->offload == OFFLOAD_NONE;
 }

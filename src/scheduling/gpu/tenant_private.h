@@ -91,6 +91,14 @@ void tenant_publish_backing(struct gpu_tenant *t);
 void tenant_review_offloading(struct gpu_tenant *t, int64_t now); /* reads the processes' answers */
 /* Takes the next step of offloading it. Returns whether that is still in progress. */
 bool tenant_offload(struct gpu_tenant *t, int64_t now);
+bool tenant_is_stuck(
+    const struct gpu_tenant *t); /* a process is late in the middle of offloading */
+/* Returns whether its pause can be answered while it still copies: to free its share piece by
+ * piece, or because it is stuck. */
+bool tenant_can_finish_pause_early(const struct gpu_tenant *t);
+uint64_t tenant_prefetch_device(const struct gpu_tenant *t); /* see struct sched_tenant; or 0 */
+bool tenant_is_prefetching(const struct gpu_tenant *t); /* it has been given a share for that */
+void tenant_prefetch(struct gpu_tenant *t); /* reloads what fits into the loan's `left_share` */
 /* With a granted lease: starts to bring the memory of `p` back. Returns whether it is there. */
 bool tenant_reload(struct gpu_tenant *t, struct gate_process *p);
 

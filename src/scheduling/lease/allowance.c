@@ -17,10 +17,7 @@ uint32_t lend_gpu_limit(struct lend *l, const char *user)
 {
     autojson json_t *allowance = lend_allowance(l, user);
     int64_t least = SCHED_DEVICES;
-    size_t i;
-    json_t *limit;
-    json_array_foreach(json_object_get(allowance, "limits"), i, limit)
-    {
+    json_foreach_item(limit, json_object_get(allowance, "limits")) {
         int64_t gpus = json_get_int(limit, "gpus", SCHED_DEVICES);
         if (gpus < least)
             least = gpus;

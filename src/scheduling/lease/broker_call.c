@@ -106,7 +106,7 @@ int broker_call(uv_loop_t *loop, const char *socket, const struct broker_call_ki
     struct call *call = xcalloc(1, sizeof *call);
     *call = (struct call){
         .kind = kind, .loop = loop, .request = json_copy(request), .done = done, .arg = arg};
-    json_object_set_new(call->request, "op", json_string(kind->op));
+    json_set_str(call->request, "op", kind->op);
     call->link = broker_link_open(loop, fd, &ops, call);
     call->timer = loop_timer_start(loop, TIMEOUT_MS, 0, on_timeout, call);
     broker_link_send_hello(call->link);

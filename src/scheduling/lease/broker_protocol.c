@@ -40,6 +40,8 @@ static const struct field report_fields[] = {
     REPORT(cell, ANY_BITS),
     REPORT(run_us, COUNTER_MAX),
     REPORT(delayed_us, LEASE_DELAY_MAX_US),
+    REPORT(lapsed.lost_us, COUNTER_MAX),
+    REPORT(lapsed.total_us, COUNTER_MAX),
     REPORT(offloaded_bytes, LEASE_BYTES_MAX),
     REPORT(closed, 1),
     REPORT(pid, INT32_MAX),
@@ -50,6 +52,7 @@ static const struct field report_fields[] = {
     REPORT(trimmable, 1),
     REPORT(costly, 1),
     REPORT(movable, ANY_BITS),
+    REPORT(prefetches, ANY_BITS),
     REPORT(handover_us, LEASE_HANDOVER_MAX_US),
     REPORT(restore_us, LEASE_HANDOVER_MAX_US),
     REPORT(residue, SCHED_WHOLE),
@@ -92,6 +95,7 @@ static const struct field decision_fields[] = {
     DECISION(bytes_limit, ANY_BITS),
     DECISION(least_share, SCHED_WHOLE),
     DECISION(keep_share, SCHED_WHOLE),
+    DECISION(left_share, SCHED_WHOLE),
     DECISION(suspend, COUNTER_MAX),
     {0},
 };
@@ -103,7 +107,7 @@ static json_t *encode_fields(const char *op, const struct field *fields, const v
         int64_t value;
         memcpy(&value, (const char *)object + f->offset, sizeof value);
         if (value)
-            json_object_set_new(message, f->name, json_integer(value));
+            json_set_int(message, f->name, value);
     }
     return message;
 }
@@ -135,7 +139,7 @@ json_t *lease_report_encode(const struct lease_report *report)
     json_t *message = encode_fields("report", report_fields, report), *pids = json_array();
     for (size_t i = 0; i < LEASE_PROCESSES_MAX && report->pids[i]; i++)
         json_array_append_new(pids, json_integer(report->pids[i]));
-    json_object_set_new(message, "kernel", json_string(report->kernel));
+    json_set_str(message, "kernel", report->kernel);
     json_object_set_new(message, "pids", pids);
     return message;
 }

@@ -36,6 +36,7 @@ struct lease_report {
     int64_t cell_serial, cell, run_us; /* the last finished cell, for the usage log */
     int64_t delayed_us;                /* of the present request; see struct usage_entry */
     int64_t offloaded_bytes;           /* for status reports */
+    struct loan_loss lapsed;           /* likewise */
     int64_t closed;                    /* this is the kernel's last report */
     int64_t pid;                       /* the process whose CPU time is metered */
     /* Sharing by memory, if the inventory says `shared`. Shares are in thousandths. */
@@ -43,7 +44,7 @@ struct lease_report {
     int64_t resizes;             /* changes with either of them */
     int64_t elastic, trimmable, costly, movable, handover_us, allocated, bytes; /* its tenant */
     int64_t restore_us, residue, offloaded;                                     /* likewise */
-    int64_t unmovable, offload_us, kept_share, context, exit;                   /* likewise */
+    int64_t unmovable, offload_us, kept_share, context, exit, prefetches;       /* likewise */
     /* Preemption through savepoints, if the inventory says `suspends`; see suspension.h. */
     int64_t offered, save_us, restart_us, never_stopped;
     int64_t declined;  /* the last `suspend` token that it answered with a failure */
@@ -65,7 +66,7 @@ struct lease_decision {
     int64_t revoked;        /* its GPU processes must be killed */
     int64_t resizes;        /* of the report that it answers */
     int64_t share, resizing, crowded, charge, share_limit, bytes_limit; /* see struct loan_status */
-    int64_t least_share, keep_share;                                    /* likewise */
+    int64_t least_share, keep_share, left_share;                        /* likewise */
     int64_t suspend; /* a token like `pause`; only after an offer */
 };
 

@@ -191,6 +191,7 @@ void loan_stay(struct loan *loan, int64_t pid)
     if (!s->left || s->share < s->left_share)
         s->left_share = s->share;
     s->left |= s->devices;
+    s->has_grown = false;
     s->left_pid = pid;
     s->left_us = sys.mono_us();
     s->wanted_us = 0;
@@ -218,8 +219,19 @@ void loan_set_resizing(struct loan *loan, bool resizing)
 void loan_shrink_idle(struct loan *loan, uint32_t share)
 {
     assert(share >= 1);
+    loan->private_status.has_grown = false;
     if (share < loan->private_status.left_share)
         loan->private_status.left_share = share;
+}
+
+bool loan_grow_idle(struct loan *loan, uint32_t share)
+{
+    struct loan_status *s = &loan->private_status;
+    if (!s->left || share <= s->left_share)
+        return false;
+    s->left_share = share;
+    s->has_grown = true;
+    return true;
 }
 
 void loan_set_crowded(struct loan *loan, bool crowded)
@@ -358,6 +370,16 @@ struct loan_usage loan_usage(const struct loan *loan)
                                .paused_us = paused_us > 0 ? paused_us : 0,
                                .joules = s->use.joules,
                                .measured = s->use.measured};
+}
+
+struct loan_loss loan_loss(const struct loan *loan)
+{
+    struct loan_usage u = loan_usage(loan);
+    struct loan_loss loss = loan->lapsed;
+    int64_t elapsed_us = loss.total_us ? sys.mono_us() - u.asked_us : u.held_us + u.paused_us;
+    loss.lost_us += elapsed_us - u.held_us + loan->delayed_us;
+    loss.total_us += elapsed_us;
+    return loss;
 }
 
 struct usage_entry loan_usage_entry(const struct loan *loan, const struct loan_usage *usage)

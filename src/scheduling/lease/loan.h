@@ -70,6 +70,7 @@ struct loan_status {
     bool gated, resident; /* see residency_update() */
     uint64_t left;        /* the devices that its processes occupy without a lease */
     uint32_t left_share;  /* thousandths of each */
+    bool has_grown;       /* the scheduler has raised that last, for a prefetch; with LOAN_WANTED */
     int64_t left_pid;     /* the process, if it does not use the gate */
     int64_t left_us;      /* since when */
     int64_t wanted_us;    /* identifies the demand to release them; 0: none */
@@ -94,6 +95,12 @@ struct loan_tenant {
     int64_t restore_us;                /* see sched_set_restore_time() */
 };
 
+/* What sharing has cost a cell or job since its first grant. */
+struct loan_loss {
+    int64_t lost_us;  /* paused, delayed, or queued again */
+    int64_t total_us; /* of which that is a part: the time with a lease or a request */
+};
+
 struct loan {
     const char *kernel; /* its id, for lists; borrowed */
     const char *user;   /* its owner; borrowed */
@@ -111,6 +118,7 @@ struct loan {
     bool rests;            /* and no cell runs now */
     char *blocked;         /* why it cannot release GPUs that others wait for; the owner frees it */
     int64_t delayed_us;    /* see struct usage_entry; the owner resets it when it has been logged */
+    struct loan_loss lapsed; /* in this cell's or job's leases that ended for lack of CUDA calls */
     const char *(*notebook)(void *arg); /* returns its path, borrowed, or NULL; optional */
 
     struct loan_tenant tenant; /* see residency_describe() */
@@ -163,6 +171,7 @@ bool loan_can_be_paused_now(const struct loan *loan); /* its GPU memory is relea
 bool loan_granted(const struct loan *loan); /* its owner knows that, and may use the grant */
 int64_t loan_held(const struct loan *loan); /* microseconds, without pauses */
 struct loan_usage loan_usage(const struct loan *loan); /* valid after lend_end() too */
+struct loan_loss loan_loss(const struct loan *loan);   /* with `lapsed`; during a request */
 /* Returns the times, resources and energy of an entry. All of the time held counts as `run`. */
 struct usage_entry loan_usage_entry(const struct loan *loan, const struct loan_usage *usage);
 

@@ -34,6 +34,7 @@ void loan_set_pid(struct loan *loan, int64_t pid);
 void loan_set_residency(struct loan *loan, bool gated, bool resident);
 void loan_set_resizing(struct loan *loan, bool resizing);
 void loan_shrink_idle(struct loan *loan, uint32_t share); /* a larger one is ignored */
+bool loan_grow_idle(struct loan *loan, uint32_t share);   /* returns whether it was smaller */
 void loan_set_crowded(struct loan *loan, bool crowded);
 void loan_set_limits(struct loan *loan, uint32_t share, uint64_t bytes);
 void loan_set_offer(struct loan *loan, const struct sched_suspension *offer); /* NULL withdraws */

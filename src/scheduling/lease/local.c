@@ -257,7 +257,7 @@ static void deliver_events(void *arg)
     }
 }
 
-void local_post_event(struct local *local, struct loan *loan, enum loan_event event)
+static void local_post_event(struct local *local, struct loan *loan, enum loan_event event)
 {
     if (!loan_status(loan)->event_pending)
         list_append(&local->events, &local_record(loan)->event_link);

@@ -55,8 +55,7 @@ void local_install(struct lend *l); /* without a scheduler: it rejects every req
 int local_start(struct lend *l, const struct lend_conf *conf, struct err *e) WARN_UNUSED;
 struct local *local_backend(const struct lend *l); /* asserts that this is the back end */
 struct local_loan *local_record(const struct loan *loan);
-struct loan *local_idle_loan(const struct list *link); /* an element of `idle` */
-void local_post_event(struct local *local, struct loan *loan, enum loan_event event);
+struct loan *local_idle_loan(const struct list *link);     /* an element of `idle` */
 void local_notify(struct local *local, struct loan *loan); /* LOAN_WANTED, unless one is pending */
 
 /* local_contention.c: who is in whose way */

@@ -4,10 +4,12 @@
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "device/device.h"
+#include "gate/protocol.h"
 #include "lease/local.h"
 #include "lease/residency.h"
 
@@ -131,7 +133,9 @@ static int64_t pass_demand_on(struct local *local, struct loan *loan, int64_t no
     bool crowded = demand != SCHED_DEMAND_NONE;
     uint32_t keep =
         s->left & local->lend->leaving ? 0 : sched_keep_share(local->sched, record->owner);
-    if (loan_set_keep_share(loan, keep) || crowded != s->crowded || bytes_limit != s->bytes_limit)
+    bool has_grown = loan_grow_idle(loan, sched_idle_share(local->sched, record->owner));
+    if (loan_set_keep_share(loan, keep) || has_grown || crowded != s->crowded ||
+        bytes_limit != s->bytes_limit)
         local_notify(local, loan);
     loan_set_least_share(loan, sched_least_share(local->sched, record->owner));
     loan_set_crowded(loan, crowded);
@@ -170,9 +174,7 @@ void local_demand_releases_soon(struct local *local)
 void local_demand_releases(struct local *local)
 {
     int64_t now = sys.mono_us();
-    list_foreach(it, &local->records)
-    {
-        struct local_loan *record = container_of(it, struct local_loan, link);
+    list_foreach_entry(struct local_loan, record, &local->records, link) {
         if (rate_eviction(local, record->loan, now) != record->eviction ||
             (record->loan->hold_until_us > now) != record->holds)
             local_describe(local, record->loan);
@@ -195,7 +197,7 @@ static const char *name_holder(const struct loan *viewer, const struct loan *hol
 {
     const char *notebook = holder->notebook ? holder->notebook(holder->arg) : NULL;
     if (notebook && *notebook && !strcmp(viewer->user, holder->user))
-        return notebook;
+        return text_starts_with(notebook, GATE_RUN_PREFIX) ? strrchr(notebook, ':') + 1 : notebook;
     return *holder->user ? holder->user : "another kernel or job";
 }
 

@@ -38,28 +38,39 @@ static json_t *loan_model(struct lend *l, const struct loan *loan)
     if (left > 0)
         sys_time_iso(sys.wall_us() + left, until);
     autofree char *why = residency_describe_wait(l, loan);
-    int64_t lost_us = loan_usage(loan).paused_us + loan->delayed_us;
+    struct loan_loss loss = loan_loss(loan);
     json_t *model = json_pack(
-        "{s:s,s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I,s:s*,s:f}", "kernel", loan->kernel,
+        "{s:s,s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I,s:s*,s:f,s:f}", "kernel", loan->kernel,
         "request", request, "user", loan->user, "why", why, "need", need_text(&loan->need, text),
         "state", state, "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
         s->state == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores", cores, "before",
         (json_int_t)(s->state == LOAN_WAITS ? lend_place(l, loan) : 0), "suspension",
-        suspension_name(loan), "lost_seconds", (double)lost_us / 1e6);
+        suspension_name(loan), "lost_seconds", (double)loss.lost_us / 1e6, "total_seconds",
+        (double)loss.total_us / 1e6);
     int64_t wait_s = local_expected_wait_s(l, loan);
     if (wait_s >= 0)
-        json_object_set_new(model, "starts_in", json_integer(wait_s));
+        json_set_int(model, "starts_in", wait_s);
     return model;
 }
 
 /* A process that occupies devices without a lease. */
 static json_t *idle_model(const struct lend *l, const struct loan *loan)
 {
-    return json_pack("{s:s,s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s}", "kernel", loan->kernel, "user",
-                     loan->user, "need", "", "state", "left", "until", "", "seconds",
+    return json_pack("{s:s,s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s,s:I}", "kernel", loan->kernel,
+                     "user", loan->user, "need", "", "state", "left", "until", "", "seconds",
                      (double)(sys.mono_us() - loan_status(loan)->left_us) / 1e6, "devices",
                      lend_device_ids(l, loan_idle_devices(loan)), "cores", "before", 0, "reason",
-                     loan->blocked ? loan->blocked : "");
+                     loan->blocked ? loan->blocked : "", "offloaded",
+                     (json_int_t)loan->tenant.offloaded_bytes);
+}
+
+/* A process that is paused, or that is in the queue, has a row already. Only the row of an idle one
+ * says why it cannot release its GPU. */
+static bool is_listed_as_idle(const struct loan *loan)
+{
+    if (loan_state(loan) == LOAN_WAITS)
+        return loan->blocked;
+    return loan_state(loan) != LOAN_STOPPED;
 }
 
 static const char *residency_name(const struct loan *loan)
@@ -100,13 +111,13 @@ static json_t *device_model(const struct device *d)
     if (d->kind == DEVICE_GPU && d->busy_permille != UINT32_MAX)
         json_object_set_new(model, "busy", json_real(d->busy_permille / 10.0));
     if (d->foreign)
-        json_object_set_new(model, "foreign_names", json_string(d->foreign_names));
+        json_set_str(model, "foreign_names", d->foreign_names);
     if (d->reserved)
-        json_object_set_new(model, "reserved", json_integer((json_int_t)d->reserved));
+        json_set_int(model, "reserved", (json_int_t)d->reserved);
     if (d->detached)
-        json_object_set_new(model, "detached", json_true());
+        json_set_bool(model, "detached", true);
     if (d->celsius)
-        json_object_set_new(model, "celsius", json_integer(d->celsius));
+        json_set_int(model, "celsius", d->celsius);
     return model;
 }
 
@@ -145,7 +156,7 @@ json_t *lend_model(struct lend *l)
         if (local->loans[i])
             json_array_append_new(loans, loan_model(l, local->loans[i]));
     for (const struct list *i = local->idle.next; i != &local->idle; i = i->next)
-        if (loan_state(local_idle_loan(i)) != LOAN_STOPPED) /* that is listed as paused */
+        if (is_listed_as_idle(local_idle_loan(i)))
             json_array_append_new(loans, idle_model(l, local_idle_loan(i)));
     return json_pack("{s:i,s:b,s:s,s:i,s:I,s:b,s:o,s:s,s:I,s:I,s:s,s:s,s:s,s:o,s:o,s:I,s:o}",
                      "idle_contexts", l->conf.idle_contexts, "suspends", l->suspends, "savepoints",

@@ -129,7 +129,7 @@ void lend_set_terms(struct lend *l, const struct lend_terms *list, size_t count)
     for (const struct lend_terms *t = list; t < list + count; t++) {
         int64_t period_before_us = lend_quota_period(l, t->name);
         users_set_terms(users_of(local), local_user_number(local, t->name), &t->terms);
-        json_object_set_new(local->terms, t->name, json_string(t->why_barred ? t->why_barred : ""));
+        json_set_str(local->terms, t->name, t->why_barred ? t->why_barred : "");
         if (*t->name != '@')
             set_groups(local, t);
         if (t->terms.limit.hours_us && t->terms.limit.period_us != period_before_us)
@@ -184,9 +184,7 @@ uint64_t local_bytes_limit(struct local *local, const struct loan *loan)
         uint64_t limit = users_limit(users, payer)->gpu_memory, used = 0;
         if (!limit)
             continue;
-        list_foreach(it, &local->records)
-        {
-            const struct local_loan *other = container_of(it, struct local_loan, link);
+        list_foreach_entry(const struct local_loan, other, &local->records, link) {
             for (uint32_t k = 0, n; (n = users_payer(users, other->user, k)) != SCHED_NONE; k++)
                 used += n == payer && other->loan != loan ? other->loan->tenant.allocated : 0;
         }
@@ -210,9 +208,9 @@ static void describe_hours(struct local *local, uint32_t number, json_t *entry)
     json_object_set_new(entry, "gpu_hours", json_real((double)limit->hours_us / HOUR_US));
     json_object_set_new(entry, "gpu_hours_left",
                         json_real(fmin(left_us, (double)limit->hours_us) / HOUR_US));
-    json_object_set_new(entry, "resets", json_integer(minute * 60));
+    json_set_int(entry, "resets", minute * 60);
     if (!limit->requests_only && stop_in_us < (double)hours.resets_us)
-        json_object_set_new(entry, "stop_in", json_integer((json_int_t)ceil(stop_in_us / 1e6)));
+        json_set_int(entry, "stop_in", (json_int_t)ceil(stop_in_us / 1e6));
 }
 
 static json_t *describe_limit(struct local *local, uint32_t number)
@@ -224,13 +222,13 @@ static json_t *describe_limit(struct local *local, uint32_t number)
     if (limit.hours_us)
         describe_hours(local, number, entry);
     if (limit.no_gpus)
-        json_object_set_new(entry, "suspended", json_true());
+        json_set_bool(entry, "suspended", true);
     if (limit.no_gpus && !limit.requests_only)
-        json_object_set_new(entry, "stop_in", json_integer(0));
+        json_set_int(entry, "stop_in", 0);
     if (limit.at_once.devices)
-        json_object_set_new(entry, "gpus", json_integer(limit.at_once.devices));
+        json_set_int(entry, "gpus", limit.at_once.devices);
     if (limit.at_once.memory && !limit.requests_only)
-        json_object_set_new(entry, "memory_mib", json_integer(limit.at_once.memory));
+        json_set_int(entry, "memory_mib", limit.at_once.memory);
     return entry;
 }
 

@@ -12,7 +12,7 @@ static uint32_t number_of(struct local *local, const char *name)
 {
     json_int_t n = json_get_int(local->users, name, -1);
     if (n < 0)
-        json_object_set_new(local->users, name, json_integer(n = json_object_size(local->users)));
+        json_set_int(local->users, name, n = json_object_size(local->users));
     return (uint32_t)n;
 }
 

@@ -34,9 +34,7 @@ struct remote *remote_backend(const struct lend *l)
 
 static struct remote_loan *find_loan(struct remote *r, const char *kernel)
 {
-    list_foreach(it, &r->loans)
-    {
-        struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(struct remote_loan, m, &r->loans, link) {
         if (!strcmp(m->report.kernel, kernel))
             return m;
     }
@@ -62,9 +60,7 @@ static const char *device_id(const struct lend *l, size_t index)
 static bool inventory_compatible(struct remote *r, const json_t *inventory)
 {
     uint64_t used = 0;
-    list_foreach(it, &r->loans)
-    {
-        const struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(const struct remote_loan, m, &r->loans, link) {
         used |= m->loan->tenant.home | loan_idle_devices(m->loan) |
                 (loan_state(m->loan) >= LOAN_HAS ? loan_devices(m->loan) : 0);
     }
@@ -85,7 +81,7 @@ static json_t *list_own_gpus(void)
         return ids;
     }
     for (size_t i = 0; i < devices_count(devices); i++)
-        json_object_set_new(ids, devices_at(devices, i)->id, json_true());
+        json_set_bool(ids, devices_at(devices, i)->id, true);
     devices_close(devices);
     return ids;
 }
@@ -138,24 +134,21 @@ static void finish_query(struct remote *r, struct query *q, json_t *model)
     autojson json_t *answer = model          ? json_incref(model)
                               : r->inventory ? json_copy(r->inventory)
                                              : json_object();
-    size_t i;
-    json_t *row;
     if (!model) {
         json_object_set_new(answer, "fault",
                             json_sprintf("the broker is unavailable: %s",
                                          r->fault ? r->fault : "it does not answer"));
-        json_object_set_new(answer, "unavailable", json_true());
+        json_set_bool(answer, "unavailable", true);
         json_object_set_new(answer, "loans", json_array());
         json_object_set_new(answer, "tenants", json_array());
     }
     json_object_del(answer, "op");
-    json_object_set_new(answer, "broker", json_string(r->path));
-    json_array_foreach(json_object_get(answer, "loans"), i, row)
-    {
+    json_set_str(answer, "broker", r->path);
+    json_foreach_item(row, json_object_get(answer, "loans")) {
         /* The cause names variables, so only this shim knows it. */
         const struct remote_loan *m = find_loan(r, json_get_str(row, "kernel", ""));
         if (m && m->loan->blocked && *json_get_str(row, "reason", ""))
-            json_object_set_new(row, "reason", json_string(m->loan->blocked));
+            json_set_str(row, "reason", m->loan->blocked);
     }
     list_remove(&q->link);
     q->done(q->arg, answer);
@@ -165,9 +158,7 @@ static void finish_query(struct remote *r, struct query *q, json_t *model)
 /* One query is outstanding at a time, because the broker does not buffer several answers. */
 static void sync_queries(struct remote *r)
 {
-    list_foreach(it, &r->queries)
-    {
-        struct query *q = container_of(it, struct query, link);
+    list_foreach_entry(struct query, q, &r->queries, link) {
         if (!r->link || sys.mono_us() > q->deadline_us) {
             finish_query(r, q, NULL);
             continue;
@@ -200,9 +191,7 @@ static void queue_query(struct lend *l, bool history, lend_model_fn done, void *
 /* Waiting would not help a client whose token is refused, so its requests fail. */
 static void deny_requests(struct remote *r, json_t *refusal)
 {
-    list_foreach(it, &r->loans)
-    {
-        struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(struct remote_loan, m, &r->loans, link) {
         if (loan_state(m->loan) != LOAN_WAITS)
             continue;
         json_decref(m->message);
@@ -266,9 +255,7 @@ static void on_failed(void *arg, const struct err *why)
         r->lost_us = sys.mono_us();
     r->ready = r->synced = false;
     r->dial_us = sys.mono_us() + POLL_MS * 500LL;
-    list_foreach(it, &r->loans)
-    {
-        struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(struct remote_loan, m, &r->loans, link) {
         m->decision = (struct lease_decision){0};
         m->sent = (struct lease_report){0};
     }
@@ -295,9 +282,7 @@ static void synchronize(void *arg)
     r->timer = loop_timer_stop(r->timer);
     if (!r->link && sys.mono_us() >= r->dial_us)
         connect_to_broker(r);
-    list_foreach(it, &r->loans)
-    {
-        struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(struct remote_loan, m, &r->loans, link) {
         remote_loan_sync(m);
         active |=
             loan_state(m->loan) || loan_idle_devices(m->loan) || loan_status(m->loan)->unconfirmed;
@@ -327,11 +312,9 @@ static json_t *room_model(struct lend *l)
     char need[NEED_TEXT_MAX];
     json_t *known = r->ready ? json_object_get(r->capacity, "room") : NULL;
     json_t *room = known ? json_copy(known) : json_object(), *waits = json_array();
-    list_foreach(it, &r->loans)
-    {
-        const struct remote_loan *m = container_of(it, struct remote_loan, link);
+    list_foreach_entry(const struct remote_loan, m, &r->loans, link) {
         if (loan_state(m->loan) && m->loan->need.devices)
-            json_object_set_new(room, "requests_gpu", json_true());
+            json_set_bool(room, "requests_gpu", true);
         bool queued = m->decision.serial == m->report.serial && !m->decision.limited;
         if (loan_state(m->loan) == LOAN_WAITS && queued && !m->loan->implicit &&
             json_array_size(waits) < WAITS_MAX)
@@ -485,9 +468,7 @@ static void destroy(struct lend *l)
 {
     struct remote *r = remote_backend(l);
     assert(list_empty(&r->loans));
-    list_foreach(it, &r->queries)
-    {
-        struct query *q = container_of(it, struct query, link);
+    list_foreach_entry(struct query, q, &r->queries, link) {
         q->done(q->arg, NULL);
         free(q);
     }

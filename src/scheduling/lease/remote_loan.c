@@ -55,6 +55,7 @@ static void send_report(struct remote_loan *m)
     report.trimmable = loan->tenant.traits.trimmable;
     report.costly = loan->tenant.traits.eviction != SCHED_EVICTION_CHEAP;
     report.movable = (int64_t)loan->tenant.traits.movable;
+    report.prefetches = (int64_t)loan->tenant.traits.prefetches;
     report.residue = loan->tenant.traits.residue;
     report.offloaded = loan->tenant.is_offloaded;
     report.unmovable = loan->tenant.traits.unmovable;
@@ -67,6 +68,7 @@ static void send_report(struct remote_loan *m)
     describe_suspension(loan_status(loan), &report);
     report.never_stopped = loan->never_stopped;
     report.delayed_us = MIN(loan->delayed_us, LEASE_DELAY_MAX_US);
+    report.lapsed = loan->lapsed;
     report.blocked = loan->blocked != NULL;
     report.refused = loan_status(loan)->refuses ? loan_status(loan)->wanted_us : 0;
     if (loan_idle_devices(loan) && !report.pids[0])
@@ -224,6 +226,8 @@ static bool apply_share(struct remote_loan *m)
     const struct loan_status *s = loan_status(loan);
     bool answered = d->resizes == m->report.resizes, was_resizing = s->resizing;
     bool changed = s->crowded != d->crowded || s->bytes_limit != (uint64_t)d->bytes_limit;
+    if (answered) /* otherwise the broker has yet to apply a smaller share */
+        changed |= loan_grow_idle(loan, (uint32_t)d->left_share);
     loan_set_least_share(loan, (uint32_t)d->least_share);
     loan_set_crowded(loan, d->crowded);
     loan_set_limits(loan, (uint32_t)d->share_limit, (uint64_t)d->bytes_limit);

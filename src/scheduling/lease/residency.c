@@ -6,11 +6,14 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
+#include "base/formats/text.h"
 #include "gate/protocol.h"
 #include "lease/backend.h"
 
-/* Weights in the load of a GPU: a running cell counts as much as a quarter of its memory. */
-#define LOAD_BOUND 4
+/* Weights in the load of a GPU: a running cell counts as much as a quarter of its memory. Each
+ * bound tenant counts a little, which spreads the students' contexts over GPUs that trainings fill.
+ */
+#define LOAD_BOUND 8
 #define LOAD_MEMORY 256 /* for a whole GPU */
 #define LOAD_LEASED 64
 #define LOAD_OUTSIDE (4 * LOAD_MEMORY) /* such memory cannot be swapped out */
@@ -76,7 +79,9 @@ unsigned residency_load(const struct loan *loan, uint64_t home, uint64_t device)
 {
     bool leased =
         loan_state(loan) && (loan_granted(loan) ? loan_devices(loan) : loan->required) & device;
-    unsigned load = (home & device ? LOAD_BOUND : 0) + (leased ? LOAD_LEASED : 0);
+    /* The cell that has displaced an offloaded run counts in its place. */
+    bool is_displaced = loan_state(loan) == LOAN_STOPPED && loan_idle_devices(loan);
+    unsigned load = (home & device ? LOAD_BOUND : 0) + (leased && !is_displaced ? LOAD_LEASED : 0);
     if (loan_idle_devices(loan) & device)
         load += LOAD_MEMORY * loan_status(loan)->left_share / SCHED_WHOLE;
     else if (leased)
@@ -116,7 +121,7 @@ bool residency_wanted(const struct loan *loan)
 
 bool residency_is_background(const struct loan *loan)
 {
-    return strncmp(loan->kernel, GATE_BACKGROUND_PREFIX, strlen(GATE_BACKGROUND_PREFIX)) == 0;
+    return text_starts_with(loan->kernel, GATE_BACKGROUND_PREFIX);
 }
 
 bool residency_contended(const struct lend *l, const struct loan *loan)
@@ -191,10 +196,10 @@ uint64_t residency_same_model(const struct lend *l, uint64_t device)
 {
     size_t index = (size_t)__builtin_ctzll(device);
     uint64_t others = 0;
-    if (strncmp(l->ops->device_id(l, index), "GPU-", 4) != 0)
+    if (!text_starts_with(l->ops->device_id(l, index), "GPU-"))
         return 0;
     for (size_t i = 0; i < l->ndevices; i++)
-        if (i != index && !strncmp(l->ops->device_id(l, i), "GPU-", 4) &&
+        if (i != index && text_starts_with(l->ops->device_id(l, i), "GPU-") &&
             !strcmp(l->ops->device_name(l, i), l->ops->device_name(l, index)) &&
             l->ops->device_bytes(l, i) == l->ops->device_bytes(l, index))
             others |= 1ULL << i;
@@ -205,7 +210,7 @@ json_t *residency_models(const struct lend *l)
 {
     json_t *models = json_object();
     for (size_t i = 0; i < l->ndevices; i++)
-        json_object_set_new(models, l->ops->device_name(l, i), json_true());
+        json_set_bool(models, l->ops->device_name(l, i), true);
     return models;
 }
 

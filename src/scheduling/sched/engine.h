@@ -12,6 +12,7 @@ struct planner {
     int64_t replan_us;   /* when time alone changes a decision; SCHED_EVER: never */
     bool has_marks;      /* some node is crowded or has promises */
     bool knows_costs;    /* sched_set_restore_time() has been used */
+    bool knows_refusals; /* some tenant has refused to leave, or would have */
     struct list growing; /* cells with a `wanted_share` */
     const struct cell *requester; /* the one that is being served; or NULL */
     struct ranked *order;

@@ -41,9 +41,7 @@ static bool fits_at(const struct sched *s, const struct cell *requester, struct 
     uint32_t taken[SCHED_DEVICES] = {0};
     struct sched_size host = {.cores = requester->need.cores, .memory = requester->need.memory};
     *next = SCHED_EVER;
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, c, &n->cells, on_node) {
         int64_t gone = gone_at(s, requester, c);
         if (c == requester || gone <= time)
             continue;
@@ -52,9 +50,7 @@ static bool fits_at(const struct sched *s, const struct cell *requester, struct 
         for (uint64_t rest = c->devices; rest; rest &= rest - 1)
             taken[__builtin_ctzll(rest)] += c->need.share;
     }
-    list_foreach(it, &n->residents)
-    {
-        const struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(const struct kernel, k, &n->residents, resident) {
         bool is_cheap = k->tenant.eviction == SCHED_EVICTION_CHEAP;
         if (k->cell == requester || k->tenant.exit == SCHED_EXIT_READY)
             continue;

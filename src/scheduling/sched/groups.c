@@ -127,8 +127,8 @@ void groups_stop_declaring(void)
 
 static bool lists_group(const json_t *names, const char *group)
 {
-    for (size_t i = 0; i < json_array_size(names); i++) {
-        const char *name = json_string_value(json_array_get(names, i));
+    json_foreach_item(item, names) {
+        const char *name = json_string_value(item);
         if (name && !strcmp(name, group))
             return true;
     }

@@ -35,9 +35,7 @@ static struct kernel *choose_victim(const struct sched *s, int64_t now, struct n
                                     uint64_t device)
 {
     struct kernel *best = NULL;
-    list_foreach(it, &n->residents)
-    {
-        struct kernel *k = container_of(it, struct kernel, resident);
+    list_foreach_entry(struct kernel, k, &n->residents, resident) {
         if (!is_candidate(s, now, k, device))
             continue;
         if (k->evicted_pass == s->planner.pass - 1) /* it may be half-way out */

@@ -63,7 +63,7 @@ static size_t value_length(const char *value)
 /* Reads "gpu=1", "gpu = 1", "gpu: '1'", "--gpus 1" or "--gres=gpu:1" from normalized text. */
 static int read_setting(const char *text, struct setting *s, struct err *e)
 {
-    bool flag = !strncmp(text, "--", 2);
+    bool flag = text_starts_with(text, "--");
     const char *name = flag ? text + 2 : text;
     if (!strncasecmp(name, "gres=", 5) || !strncasecmp(name, "gres ", 5))
         name += 5;

@@ -2,8 +2,8 @@
  *
  * Each pass visits the requests in order of urgency. One that fits is granted. For one that does
  * not, the planner chooses devices and victims, and promises it the memory, so that later requests
- * cannot take it. Nothing but the request's `claim` outlasts the pass: the next one derives the
- * same plan from the state, or a better one.
+ * cannot take it. Only the request's `claim`, and what its tenant prefetches, outlast the pass: the
+ * next one derives the same plan from the state, or a better one.
  */
 #include <assert.h>
 #include <stdlib.h>
@@ -79,13 +79,13 @@ static bool is_flexible(const struct sched *s, const struct cell *c)
 uint64_t planner_candidates(const struct sched *s, const struct cell *c, const struct node *n)
 {
     const struct kernel *k = kernel_of(s, c);
+    uint64_t required = required_devices(s, c);
+    if (required && n->number != k->node)
+        return 0;
     uint64_t all = n->size.devices == SCHED_DEVICES ? ~0ULL : (1ULL << n->size.devices) - 1;
     uint64_t permitted = all & ~n->withheld & users_devices(&s->users, k->user);
     permitted &= ~(residents_avoided(s, c, n) | residues_closed_devices(s, c));
     permitted &= ~n->draining | occupied_devices(s, c);
-    uint64_t required = required_devices(s, c);
-    if (required && n->number != k->node)
-        return 0;
     if (c->need.devices > (uint32_t)__builtin_popcountll(required))
         return permitted & (required | ~n->unusable);
     uint64_t others = is_flexible(s, c) ? k->tenant.movable & ~n->unusable : 0;
@@ -133,6 +133,8 @@ static bool start_flexible(struct sched *s, struct cell *c)
     for (uint32_t i = 0; i < s->nodes.n; i++) {
         struct node *n = node_at(s, i);
         const struct sched_size *free = c->node == i ? &n->rest : &n->available;
+        if (k->left && i != k->node) /* it would have to move */
+            continue;
         if (c->need.cores > free->cores || c->need.memory > free->memory)
             continue;
         for (uint64_t rest = planner_candidates(s, c, n); rest; rest &= rest - 1) {
@@ -268,11 +270,25 @@ static struct plan plan_on_node(struct sched *s, int64_t now, const struct cell 
     return complete && has_host_resources(c, n, freed) ? plan : (struct plan){0};
 }
 
+/* Returns whether no plan can use another node than the kernel's own. */
+static bool stays_on_node(struct sched *s, int64_t now, const struct cell *c, enum horizon horizon)
+{
+    if (required_devices(s, c))
+        return true;
+    if (!is_flexible(s, c) || !occupied_devices(s, c))
+        return false;
+    return horizon != HORIZON_NOW || !may_move(s, now, c);
+}
+
 static struct plan find_plan(struct sched *s, int64_t now, const struct cell *c,
                              enum horizon horizon)
 {
+    bool stays = s->nodes.n > 1 && stays_on_node(s, now, c, horizon);
+    uint32_t home = kernel_of(s, c)->node;
     struct plan best = {0};
     for (uint32_t i = 0; i < s->nodes.n; i++) {
+        if (stays && i != home)
+            continue;
         struct plan plan = plan_on_node(s, now, c, node_at(s, i), horizon);
         if (plan.node && (!best.node || plan.cost < best.cost))
             best = plan;
@@ -328,7 +344,8 @@ static void take_victim(struct sched *s, int64_t now, struct node *n, const stru
         ask_victim(s, now, v);
 }
 
-/* Memory that is coming free is promised first, so that the free part can serve others now. */
+/* Memory that is coming free is promised first, so that the free part can serve others now. A
+ * tenant that prefetches occupies its free part at once. */
 static void promise(struct sched *s, const struct cell *c, struct node *n, unsigned device,
                     enum horizon horizon)
 {
@@ -343,7 +360,14 @@ static void promise(struct sched *s, const struct cell *c, struct node *n, unsig
     if (!free.share)
         return;
     assert(n->left[device] >= free.share);
-    place_take(n, &free, 1ULL << device);
+    struct kernel *k = kernel_of(s, c);
+    uint64_t only = 1ULL << device;
+    if (horizon == HORIZON_NOW && own && k->left == only && k->tenant.prefetches == only) {
+        residents_give(s, k);
+        residents_add(s, k, only, own + free.share);
+        return;
+    }
+    place_take(n, &free, only);
     n->promised[device] += (uint16_t)free.share;
     engine_changed(s, n->number);
 }
@@ -442,9 +466,7 @@ static bool is_deadlocked(const struct sched *s, const struct cell *c)
     struct node *n = node_at(s, c->node);
     uint32_t held = c->need.share;
     uint32_t least_growth = c->wanted_share - c->need.share;
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *other = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, other, &n->cells, on_node) {
         if (other == c || !(other->devices & c->devices))
             continue;
         if (!is_growing(other) || turns_can_pause(s, other))
@@ -468,14 +490,6 @@ static bool is_stuck(const struct sched *s, const struct cell *c)
     return c->wanted_share + residues > SCHED_WHOLE;
 }
 
-static bool has_residents(const struct sched *s)
-{
-    for (uint32_t i = 0; i < s->nodes.n; i++)
-        if (!list_empty(&node_at(s, i)->residents))
-            return true;
-    return false;
-}
-
 static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
 {
     c->claim = 0;
@@ -485,7 +499,8 @@ static void wait_without_plan(struct sched *s, int64_t now, struct cell *c)
         give_way(s, now, c);
         return;
     }
-    if (!s->conf.memory_stays || !has_residents(s) || find_plan(s, now, c, HORIZON_FINITE).node)
+    if (!s->conf.memory_stays || !s->planner.knows_refusals ||
+        find_plan(s, now, c, HORIZON_FINITE).node)
         return;
     struct plan plan = find_plan(s, now, c, HORIZON_REFUSED);
     if (plan.node)

@@ -61,7 +61,7 @@ struct cell {
     uint32_t claim_node;
     /* preemption */
     struct sched_run run;
-    uint32_t kept;              /* what its latest pause has left on each device at first */
+    uint32_t kept;              /* the least that its latest pause has left on each device */
     bool suspending;            /* it has been told to suspend, and is still in CELL_RUNS */
     int64_t preempted_at;       /* when it was last told to pause or suspend */
     struct sched_need expected; /* its part of the node's `coming` while it leaves */

@@ -71,6 +71,8 @@ void sched_shrink(struct sched *s, int64_t now, uint32_t kernel, uint32_t share)
         return;
     engine_account(s, now);
     residents_add(s, k, 0, share);
+    if (k->cell)
+        k->cell->kept = MIN(k->cell->kept, share);
     engine_fill(s, now);
 }
 
@@ -115,18 +117,14 @@ static bool is_elastic(const struct sched *s, const struct cell *c)
 static void split_device(struct sched *s, struct node *n, uint64_t device)
 {
     uint32_t time = SCHED_WHOLE, count = 0;
-    list_foreach(it, &n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, c, &n->cells, on_node) {
         if (c->devices & device && is_elastic(s, c))
             count++;
         else if (c->devices & device)
             time -= c->need.share;
     }
     n->vacant_since[__builtin_ctzll(device)] = count || time < SCHED_WHOLE ? SCHED_EVER : s->last;
-    list_foreach(it, &n->cells)
-    {
-        struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(struct cell, c, &n->cells, on_node) {
         if (!(c->devices & device))
             continue;
         uint32_t charge = count && is_elastic(s, c) ? time / count : c->need.share;
@@ -231,6 +229,7 @@ void sched_describe(struct sched *s, int64_t now, uint32_t kernel, const struct 
     struct sched_tenant before = k->tenant;
     assert(t->residue <= t->unmovable);
     k->tenant = *t;
+    s->planner.knows_refusals |= t->eviction == SCHED_EVICTION_REFUSED || residues_cannot_leave(k);
     if (!memcmp(&before, t, sizeof *t))
         return;
     engine_account(s, now);
@@ -251,6 +250,12 @@ uint32_t sched_keep_share(const struct sched *s, uint32_t kernel)
     return ((const struct kernel *)s->kernels.items[kernel])->keep_share;
 }
 
+uint32_t sched_idle_share(const struct sched *s, uint32_t kernel)
+{
+    const struct kernel *k = s->kernels.items[kernel];
+    return k->left ? k->left_share : 0;
+}
+
 enum sched_demand sched_demand(const struct sched *s, uint32_t kernel)
 {
     const struct kernel *k = s->kernels.items[kernel];
@@ -258,13 +263,8 @@ enum sched_demand sched_demand(const struct sched *s, uint32_t kernel)
         return SCHED_DEMAND_RELEASE;
     if (k->node == SCHED_NONE)
         return SCHED_DEMAND_NONE;
-    const struct node *n = node_at(s, k->node);
     uint64_t occupied = k->left;
-    list_foreach(it, (struct list *)&n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
-        if (c->kernel == kernel)
-            occupied |= c->devices;
-    }
-    return occupied & n->crowded ? SCHED_DEMAND_TRIM : SCHED_DEMAND_NONE;
+    if (k->cell && !list_empty(&k->cell->on_node))
+        occupied |= k->cell->devices;
+    return occupied & node_at(s, k->node)->crowded ? SCHED_DEMAND_TRIM : SCHED_DEMAND_NONE;
 }

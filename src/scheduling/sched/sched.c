@@ -237,9 +237,7 @@ static uint32_t elsewhere(const struct sched *s, const struct sched_need *need, 
                           bool careful)
 {
     uint32_t best = SCHED_NONE;
-    list_foreach(it, (struct list *)&s->like[available])
-    {
-        const struct node *n = container_of(it, struct node, like);
+    list_foreach_entry(const struct node, n, (struct list *)&s->like[available], like) {
         if (!is_open(n, need, careful))
             continue;
         if (best == SCHED_NONE || n->available.cores < node_at(s, best)->available.cores)

@@ -15,6 +15,10 @@
  * If the driver cannot swap that part out, it is a *residue*, and a running cell is suspended
  * instead for a request that does not fit beside it.
  *
+ * An offloaded tenant that waits for such victims can *prefetch*: it gets their memory as it comes
+ * free (sched_idle_share()), so that its copies overlap theirs. Until its cell starts, that memory
+ * is like any idle tenant's, and a more urgent request can demand it.
+ *
  * This needs conf.memory_stays or conf.quantum_us. The shares on a device never exceed SCHED_WHOLE.
  */
 #ifndef REITOS_SCHED_SHARING_H
@@ -55,6 +59,7 @@ struct sched_tenant {
     uint32_t context;    /* the share of its contexts, also before it has created them */
     int64_t offload_us;  /* to offload all the rest and reload it; a part costs proportionally */
     uint64_t movable;    /* devices of its node that can replace the one that it requires */
+    uint64_t prefetches; /* the device on which it can reload memory before its cell starts */
     int64_t handover_us; /* to swap its memory out and back in */
 };
 
@@ -73,6 +78,8 @@ enum sched_demand sched_demand(const struct sched *s, uint32_t kernel);
 /* Returns the share that may stay of a kernel that is told to pause or to release its devices. Less
  * than `unmovable` means nothing. Any call may change it, so read it afterwards, not in act(). */
 uint32_t sched_keep_share(const struct sched *s, uint32_t kernel);
+/* Returns the share that a kernel occupies without a cell. Any call may raise it for a prefetch. */
+uint32_t sched_idle_share(const struct sched *s, uint32_t kernel);
 /* Instead of sched_paused(): `kept` thousandths stay on each of the cell's devices. */
 void sched_offloaded(struct sched *s, int64_t now, uint32_t cell, uint32_t kept);
 /* Returns whether the waiting cell is kept off a device because its context could not leave. */

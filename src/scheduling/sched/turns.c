@@ -55,14 +55,14 @@ static int64_t pause_cost(const struct sched *s, const struct cell *c, uint32_t 
 }
 
 /* The overhead is its own copies, and the time for which its device then waited for the other
- * cells' memory to leave. The limit keeps one kernel that stays from barring all others for long.
- */
+ * cells' memory to leave. What it has prefetched was copied in during that wait. The limit keeps
+ * one kernel that stays from barring all others for long. */
 void turns_charge_offloading(const struct sched *s, struct cell *c)
 {
     const struct kernel *k = kernel_of(s, c);
     int64_t vacant_since = node_at(s, c->node)->vacant_since[__builtin_ctzll(c->devices)];
     int64_t waited = MAX(s->last - MAX(vacant_since, c->waiting_since), 0);
-    uint32_t kept = k->swapped ? 0 : k->left_share;
+    uint32_t kept = k->swapped ? 0 : (c->kept + k->left_share) / 2;
     int64_t copies = pause_cost(s, c, c->need.share - MIN(kept, c->need.share));
     turns_charge(s, &c->run, c->served, copies + MIN(waited, s->conf.quantum_us));
 }

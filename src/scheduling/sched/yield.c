@@ -16,9 +16,7 @@ static int list_long(struct sched *s, const struct node *n, int64_t now,
                      const struct cell *ret[SCHED_DEVICES])
 {
     int count = 0;
-    list_foreach(it, (struct list *)&n->cells)
-    {
-        const struct cell *c = container_of(it, struct cell, on_node);
+    list_foreach_entry(const struct cell, c, (struct list *)&n->cells, on_node) {
         if (c->state != CELL_RUNS || place_part(&c->need) || count == SCHED_DEVICES ||
             !yield_long(s, c, now))
             continue;

@@ -25,7 +25,7 @@ struct conn *conn_open(struct http_server *s, struct net_socket *socket, const c
     return c;
 }
 
-void conn_out_free(struct out *o)
+static void conn_out_free(struct out *o)
 {
     list_remove(&o->link);
     if (o->fd >= 0)

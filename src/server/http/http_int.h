@@ -174,7 +174,6 @@ struct conn *conn_oldest_idle(struct http_server *s);
 /* Queues; data is taken. Returns the new piece. */
 struct out *conn_queue(struct conn *c, char *data, size_t len);
 void conn_queue_file(struct conn *c, int fd, uint64_t pos, uint64_t left);
-void conn_out_free(struct out *o);
 void conn_answer_begin(struct conn *c);  /* decides whether the connection stays */
 void conn_answer_queued(struct conn *c); /* the whole answer to c->req is in the queue */
 void conn_stop(struct conn *c);          /* the server stops */

@@ -4,6 +4,7 @@
 #include <strings.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/formats/utf8.h"
 #include "http/http.h"
 
@@ -85,9 +86,9 @@ static int parse_request_line(char *line, struct http_head *h, const char **why)
         if ((unsigned char)*p <= ' ' || *p == 0x7f)
             return refuse(400, why, "control character in the URL");
     const char *version = end + 1;
-    if (strncmp(version, "HTTP/", 5) != 0 || strlen(version) != 8)
+    if (!text_starts_with(version, "HTTP/") || strlen(version) != 8)
         return refuse(400, why, "malformed protocol version");
-    if (strncmp(version, "HTTP/1.", 7) != 0 || version[7] < '0' || version[7] > '9')
+    if (!text_starts_with(version, "HTTP/1.") || version[7] < '0' || version[7] > '9')
         return refuse(505, why, "unsupported HTTP version; use HTTP/1.1");
     h->minor = version[7] != '0'; /* later minor versions are compatible with 1.1 */
     if (h->method == HTTP_OPTIONS && strcmp(target, "*") == 0)
@@ -168,7 +169,7 @@ int http_response_parse(char *text, size_t len, struct http_head *h)
     const char *why;
     int bad = 0;
     const char *line = memchr(text, '\0', len) ? NULL : next_line(&pos, end, &bad);
-    if (!line || (strncmp(line, "HTTP/1.1 ", 9) != 0 && strncmp(line, "HTTP/1.0 ", 9) != 0))
+    if (!line || (!text_starts_with(line, "HTTP/1.1 ") && !text_starts_with(line, "HTTP/1.0 ")))
         return ERR_PARSE;
     const char *code = line + 9;
     if (strspn(code, "0123456789") != 3 || *code == '0' || parse_fields(pos, end, h, &why))
@@ -295,7 +296,9 @@ int http_path_decode(const char *raw, size_t len, char *out)
     return utf8_valid(out, n) ? 0 : ERR_PARSE;
 }
 
-size_t http_query_decode(const char *raw, size_t len, char *out)
+/* Decodes a query component into `out` (len + 1 bytes): '+' is a blank; a malformed escape stays as
+ * it is; NUL bytes are dropped. Returns the length. */
+static size_t http_query_decode(const char *raw, size_t len, char *out)
 {
     size_t n = 0;
     for (size_t i = 0; i < len; i++) {

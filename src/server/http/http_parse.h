@@ -59,10 +59,6 @@ int http_has_token(const char *list, const char *token);
  * NUL byte or what is not UTF-8. */
 int http_path_decode(const char *raw, size_t len, char *out) WARN_UNUSED;
 
-/* Decodes a query component into `out` (len + 1 bytes): '+' is a blank; a malformed escape stays as
- * it is; NUL bytes are dropped. Returns the length. */
-size_t http_query_decode(const char *raw, size_t len, char *out);
-
 /* Value of a parameter, decoded, as a heap string; NULL when absent. The first one counts. */
 char *http_query_get(const char *query, const char *key);
 

@@ -1,6 +1,5 @@
 #include "http/mime.h"
 
-#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 

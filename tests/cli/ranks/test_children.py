@@ -122,6 +122,7 @@ weights, limit, skipped = torch.ones(2), 1e4, {1}
 
 def work(rank):
     assert os.path.exists("fixed")
+    os.environ.get("MODE")
     with open("seen", "w") as file:
         print(weights.tolist(), limit, skipped, end="", file=file)
 '''
@@ -293,16 +294,24 @@ def test_an_edit_that_forked_ranks_would_ignore_is_refused(job):
 
 
 @pytest.mark.extended
-def test_later_changes_that_reach_only_the_parent_of_forked_ranks_are_named():
+@pytest.mark.parametrize("is_read", [True, False])
+def test_later_changes_that_forked_ranks_would_miss_are_refused(is_read):
     with contextlib.closing(start_daemon(preload="json", python=ML_PYTHON)) as daemon, \
             contextlib.closing(LongCellNotebook(daemon, "forked")) as nb:
-        nb.run(INHERITING)
-        nb.run('mp.start_processes(work, start_method="fork")', "error")
-        nb.run("weights = torch.zeros(2); limit = 2e4; skipped.add(2); os.environ['MODE'] = 'safe'")
+        nb.run(INHERITING + "title = 'first'")
+        nb.run('mp.start_processes(work, start_method="fork"); print(title)', "error")
+        nb.run("title = 'second'; os.environ['OTHER'] = '1'")
         (nb.folder / "fixed").touch()
-        shown = nb.shown(nb.run("%reitos continue"))
-        notice = shown.partition("without your changes to")[2]
-        assert all(name in notice for name in ("weights", "limit", "skipped", "MODE")), shown
+        if is_read:
+            nb.run("weights = torch.zeros(2); limit = 2e4; skipped.add(2); os.environ['MODE'] = 'safe'")
+            messages = nb.run("%reitos continue", "error").messages
+            refusal = " ".join(each["content"].get("evalue", "") for each in messages)
+            assert all(name in refusal for name in ("weights", "limit", "skipped", "MODE")), refusal
+            assert "title" not in refusal and not (nb.folder / "seen").exists()
+            assert "first" in nb.run("%reitos continue --as-saved").text
+        else:
+            done = nb.run("%reitos continue")
+            assert "second" in done.text and "OTHER" in nb.shown(done).partition("without your changes to")[2]
         assert (nb.folder / "seen").read_text() == "[1.0, 1.0] 10000.0 {1}"
 
 

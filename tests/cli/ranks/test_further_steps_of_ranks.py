@@ -40,7 +40,7 @@ def finish(job):
 @pytest.mark.timeout(1800)
 def test_ddp_is_verified_after_sigterm(job):
     assert stop(job, "EPOCHS = 4" + DDP) == [3] * 8 + [0]
-    assert "Verified: the 8 repeated steps match." in finish(job)
+    assert "Verified: 8 repeated steps match." in finish(job)
 
 
 @pytest.mark.extended

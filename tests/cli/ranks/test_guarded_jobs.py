@@ -99,4 +99,4 @@ def test_all_ranks_start_plainly_if_one_cannot_load(job, failure):
     fragile.set_failure(job.work, failure)
     done = job.launch(job.torchrun(2))
     assert (done.returncode, sorted(done.out.split())) == (0, list("4455"))
-    assert done.err.count("REITOS_CONTINUE=kept") == 1
+    assert done.err.count("with --kept") == 1

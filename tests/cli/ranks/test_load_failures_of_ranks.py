@@ -56,5 +56,5 @@ def test_script_that_is_rank_0_starts_plainly(job):
     job.launch("4 SIGKILL job")
     fragile.set_failure(job.work, "segfault * 1")
     done = job.launch()
-    assert done.returncode == 0 and done.err.count("REITOS_CONTINUE=kept") == 1
+    assert done.returncode == 0 and done.err.count("with --kept") == 1
     assert job.count_steps(3) == 1 and "step 5 of rank 0" in job.outputs[-1]

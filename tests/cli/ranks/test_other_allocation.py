@@ -11,6 +11,7 @@ from cuda_double import CudaDouble
 from waiting import scaled
 
 TASKS = """export SLURM_NTASKS=2 SLURM_STEP_NUM_TASKS=2 SLURM_STEP_TASKS_PER_NODE=2 SLURM_STEP_ID=0
+export SLURM_OPEN_MODE=a
 SLURM_PROCID=0 SLURM_LOCALID=0 {python} train.py &
 SLURM_PROCID=1 SLURM_LOCALID=$SLURM_TEST_PLACE {python} train.py
 code=$?

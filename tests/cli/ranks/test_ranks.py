@@ -192,8 +192,8 @@ def test_a_stopped_job_is_refused_with_other_or_missing_ranks_and_then_continues
 
     for ranks in 2, 1:
         refused = job.launch(job.torchrun(ranks))
-        assert refused.returncode != 0 and len(refused.notices) == 1
-        assert f"taken by 3 ranks, and this job has {ranks}. To continue, start 3" in refused.notices[0]
+        assert refused.returncode != 0 and "Nothing has changed yet" in refused.notices[-1]
+        assert f"3 -> {ranks}" in refused.notices[1]
     run_file, = job.work.glob("*/*.rank1.resume")
     run_file.rename(job.home / "away")
     job.env["REITOS_CONTINUE"] = "kept"

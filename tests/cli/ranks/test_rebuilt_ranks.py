@@ -31,6 +31,7 @@ with open(f"out/weights{rank}", "w") as file:
 '''
 SRUN = '''#!/bin/bash
 export SLURM_STEP_NUM_TASKS=2 SLURM_STEP_ID=$$ SLURM_JOB_ID=4815$$ SLURM_STEP_TASKS_PER_NODE=2
+export SLURM_OPEN_MODE=a
 SLURM_PROCID=0 SLURM_LOCALID=0 "$@" &
 SLURM_PROCID=1 SLURM_LOCALID=1 "$@" && wait $!
 '''
@@ -232,7 +233,7 @@ def assert_rebuilt(job, done):
 
 
 def assert_started_plainly(job, done, why):
-    [notice] = [line for line in done.notices if "REITOS_CONTINUE=kept" in line]
+    [notice] = [line for line in done.notices if "with --kept" in line]
     assert why in notice
     assert job.count_steps(0) == 2 and "Continuing" not in done.err
 
@@ -297,7 +298,7 @@ def test_deepspeed_is_rebuilt(job, stages):
 def test_ranks_fall_back_together(job, fault, why):
     job.write(FAULTS)
     done = kill_and_repeat(job, job.python, *job.torchrun(2), "train.py", fault=fault)
-    assert why in run_status.notes_of(job.data) and "only what the run had learned" in done.err
+    assert why in run_status.notes_of(job.data) and "only weights, optimizers" in done.err
     assert [job.count_steps(step) for step in (5, 6)] == [1, 2]
 
 

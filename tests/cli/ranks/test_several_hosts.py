@@ -130,7 +130,8 @@ def test_ranks_continue_on_new_hosts_after_a_stop_of_one_and_a_crash_of_all(host
     assert hosts.first_steps == [["4"]] * 2
     assert hosts.run("dd", {}) == [0, 0]
     hosts.assert_finished(6)
-    assert [line.split()[1] for line in hosts.notices] == ["Continuing"]
+    notices = [line for line in hosts.notices if "by one launcher" not in line]  # its files are on a local disk
+    assert [line.split()[1] for line in notices] == ["Continuing"]
 
 
 @pytest.mark.extended

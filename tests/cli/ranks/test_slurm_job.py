@@ -149,7 +149,7 @@ class Counting:
         printed = [line for line in lines if line.startswith("step")]
         if notices:  # the further steps appear twice in a row, and the second allocation has verified them
             [result] = verifications_in(lines)
-            further = int(re.search(r"Verified: the (\d) repeated steps match", result)[1])
+            further = int(re.search(r"Verified: (\d) repeated steps match", result)[1])
             end = next(index for index, line in enumerate(printed) if line != expected[index])
             expected[end:end] = expected[end - further:end]
         assert printed == expected

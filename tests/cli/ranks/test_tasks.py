@@ -25,6 +25,7 @@ from reitos.wording.messages import message
 
 SRUN = '''#!/bin/bash
 export SLURM_STEP_NUM_TASKS=${TASKS:-2} SLURM_STEP_ID=$$ SLURM_JOB_ID=4815$$ SLURM_NNODES=1 SLURM_NODEID=0
+export SLURM_OPEN_MODE=a
 export SLURM_NTASKS=$SLURM_STEP_NUM_TASKS SLURM_STEP_TASKS_PER_NODE=$SLURM_STEP_NUM_TASKS
 export SLURM_NTASKS_PER_NODE=$SLURM_NTASKS
 for (( task = 0; task < SLURM_NTASKS; task++ )); do
@@ -166,7 +167,7 @@ def test_all_tasks_start_again_if_one_cannot_load(job, shell):
     fragile.set_failure(job.work, "segfault * 0")
     done = shell(command)
     assert done.returncode == 0 and {"0:0", "1:0"} <= set(done.out.split())
-    assert sum("REITOS_CONTINUE=kept" in line for line in done.notices) == 1
+    assert sum("with --kept" in line for line in done.notices) == 1
 
 
 def test_the_store_admits_only_its_own_attempt():

@@ -215,7 +215,15 @@ def test_a_killed_step_of_a_sweep_is_continued_only_by_its_own_setting(cli, sett
     second = cli(*RUN, "sh", "job.sh")
     assert second.out == "ran 1\n" and second.err.count("Continuing") == 1, second.err
     assert read_logs(cli) == "10 11 12 20 21 22 ", second.err
-    assert not list(cli.work.glob("*.resume*"))
+    assert "They are back" not in second.err and not list(cli.work.glob("*.resume*"))
+
+
+def test_a_prepared_file_that_the_step_has_read_and_then_written_comes_back(cli):
+    write(cli, {"a.py": SWEPT.replace("SETTING", READS + "; open('rate', 'w').write('used')"),
+                "job.sh": "echo 1 > rate; python a.py 1"})
+    cli(*RUN, "sh", "job.sh", rc=128 + signal.SIGKILL)
+    assert "They are back: rate." in cli(*RUN, "sh", "job.sh").err
+    assert (cli.work / "rate").read_text() == "used" and read_logs(cli) == "10 11 12 "
 
 
 @pytest.mark.extended

@@ -63,7 +63,8 @@ def test_comments_and_code_that_has_not_run_change_freely(cli):
 
 def test_other_edits_need_the_option(cli):
     script = cli.work / "train.py"
-    for old, new, named in ("i * h", "-i * h", "step()"), ('"step", i', "i", "line 14 (`print(i)`) of main()"):
+    in_main = "line 14 (`print(i)`) of main() in train.py"
+    for old, new, named in ("i * h", "-i * h", "step()"), ('"step", i', "i", in_main):
         script.write_text(TRAIN.replace(old, new))
         said = cli(*RUN, rc=2).err
         assert f"{named} has changed" in said and "--apply" in said
@@ -80,7 +81,7 @@ def test_edited_constant_applies_with_the_released_option(cli):
                       "print(i / SIZE, EPOCHS)")
     cli(*RUN, rc=1)
     edit(script, "SIZE = 0\nEPOCHS = 4", "SIZE = 2\nEPOCHS = 9")
-    assert "line 2 (`SIZE = 2`)" in cli(*RUN, rc=2).err
+    assert "line 2 (`SIZE = 2`) in train.py" in cli(*RUN, rc=2).err
     done = cli(*RUN, env={**cli.env, "REITOS_CONTINUE": "changed-code"})
     assert done.out == "4.0 9\n"
 

@@ -187,7 +187,7 @@ def test_signal_leaves_a_run_that_continues(cli, number):
     ("print(1)", {}, "drill-program-finished", "finished before the drill did"),
     ("1 / 0", {}, "drill-program-raised", "ZeroDivisionError"),
     ("import time\nwhile True: time.sleep(1)", {"REITOS_AUTOSAVE_INTERVAL": "0"}, "drill-no-savepoint", "off"),
-    (UNLOADABLE, {}, "drill-not-loaded", "ZeroDivisionError"),
+    (UNLOADABLE.replace("loss", "share"), {}, "drill-not-loaded", "ZeroDivisionError"),
     pytest.param(OBSTRUCTED, {"REITOS_CONTINUE": "restore"}, "drill-no-savepoint", "server",
                  marks=pytest.mark.extended),
 ], ids=["finished", "raised", "off", "unloadable", "obstacle"])
@@ -197,6 +197,13 @@ def test_cause_is_named(cli, script, variables, cause, words):
     report = json.loads(drill(cli, *DRILL, "--json", rc=1).out)
     assert (report["result"], report["cause"]["code"]) == ("incomplete", cause), report
     assert words in report["cause"]["text"]
+
+
+def test_training_that_continues_only_as_from_a_checkpoint_fails_the_drill(cli):
+    (cli.work / "train.py").write_text(UNLOADABLE)  # its loop computes a loss, so it does not start over
+    report = json.loads(drill(cli, *DRILL, "--json", rc=1).out)
+    assert (report["result"], report["cause"]["code"]) == ("not-verified", "drill-not-verified"), report
+    assert "as from a checkpoint" in report["cause"]["text"]
 
 
 def test_senseless_requests_are_refused(cli):

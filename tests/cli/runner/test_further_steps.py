@@ -45,8 +45,8 @@ with open('log', 'a') as log:
     log.write(f'{step} ')
 """
 ALL_STEPS = [*range(20)]
-VERIFIED = "Verified: the 8 repeated steps match."
-UNCHECKED = "Not verified: no steps were repeated."
+VERIFIED = "Verified: 8 repeated steps match."
+UNCHECKED = "Not verified: no steps were repeated, so there was nothing to compare. You need do nothing."
 
 
 def program(extra="", setup="", holds="hold(step == 3)"):
@@ -161,7 +161,7 @@ def test_run_says_only_once_that_it_is_not_verified(runs):
 def test_kill_during_the_further_steps_loses_nothing(runs):
     source = program("if step == 6 and is_first(): os.kill(os.getpid(), signal.SIGKILL)")
     assert runs.stop(source, rc=-signal.SIGKILL) == ALL_STEPS[:7]
-    assert "Verified: the 2 repeated steps match." in runs.finish()
+    assert "Verified: 2 repeated steps match." in runs.finish()
 
 
 @both_stops
@@ -172,10 +172,38 @@ def test_batch_job_is_verified_on_another_node(runs, way):
     assert VERIFIED in runs.finish(*mirror, "--data", runs.home / "other")
 
 
-def test_mirrored_run_takes_none_if_another_host_could_not_return_its_files(runs):
+def test_further_steps_leave_no_marker_in_a_cache(runs):
+    (runs.work / ".cache").mkdir()
+    assert runs.stop(program("if step == 7: open('.cache/done', 'x').close()")) == ALL_STEPS[:8]
+    assert "Verified: 3 repeated steps match." in runs.finish()
+
+
+NO_LOG = "with open('log', 'a') as log:\n        log.write(f'{step} ')", "pass"
+CHANGES = {  # in step 7; another host could not take them back
+    "none": ("pass", 12),
+    "open": ("open('made', 'x').close()", 8),
+    "mkdir": ("os.mkdir('made')", 8),
+    "native": ("assert ctypes.CDLL(None).mkdir(b'made', 0o700) == 0", 8),
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_mirrored_run_takes_further_steps_until_it_would_change_a_file(runs, name):
+    change, printed = CHANGES[name]
     mirror = "--mirror", runs.home / "mirror"
-    assert runs.stop(program(), options=mirror) == ALL_STEPS[:4]
-    runs.finish(*mirror, "--data", runs.home / "other")
+    assert runs.stop(program(f"if step == 7: {change}").replace(*NO_LOG), options=mirror) == ALL_STEPS[:printed]
+    assert not (runs.work / "made").exists()
+    done = runs(*RUN, *mirror, "--data", runs.home / "other")
+    assert steps_in(done.out) == ALL_STEPS[4:]
+    assert f"Verified: {8 if name == 'none' else 3} repeated steps match." in done.err
+
+
+@pytest.mark.parametrize("setup, printed", [("", 5), ("held = open('held', 'w')", 4)], ids=["opens", "holds"])
+def test_mirrored_run_that_writes_a_file_in_each_step_says_that_it_is_not_verified(runs, setup, printed):
+    mirror = "--mirror", runs.home / "mirror"
+    assert runs.stop(program(setup=setup), options=mirror) == ALL_STEPS[:printed]
+    said = runs.finish(*mirror, "--data", runs.home / "other")
+    assert said.count(UNCHECKED) == 1 and "NOT returned" not in said
 
 
 @pytest.fixture
@@ -192,7 +220,7 @@ def test_further_steps_end_before_a_connection(runs, server, call):
     assert runs.stop(program(f"if step == 5:\n    {call}", setup)) == ALL_STEPS[:6]
     with pytest.raises(BlockingIOError):
         server.accept()
-    assert "Verified: the repeated step matches." in runs.finish()
+    assert "Verified: 1 repeated step matches." in runs.finish()
 
 
 NATIVE_CONNECTION = """
@@ -213,6 +241,15 @@ def test_further_steps_end_before_a_native_connection(runs, server, library, way
         server.accept()
     runs.finish()
     server.accept()[0].close()
+
+
+def test_further_steps_end_before_a_datagram_of_sendmsg(runs):
+    with socket.socket(type=socket.SOCK_DGRAM) as receiver:
+        receiver.bind(("127.0.0.1", 0))
+        send = f"socket.socket(type=socket.SOCK_DGRAM).sendmsg([b'x'], [], 0, {receiver.getsockname()})"
+        assert runs.stop(program(f"if step == 5: {send}")) == ALL_STEPS[:6]
+        with pytest.raises(BlockingIOError):
+            receiver.recv(1, socket.MSG_DONTWAIT)
 
 
 @pytest.mark.parametrize("call", ["subprocess.run(['touch', 'started'])",
@@ -275,7 +312,7 @@ def test_nothing_after_the_loop_runs(runs, name, is_enclosed):
         source = f"try:\n{textwrap.indent(source, '    ')}finally:\n    open('cleaned', 'w').close()\n"
     assert runs.stop(source) == ALL_STEPS[:printed]
     assert "Traceback" not in runs.said and not (runs.work / "cleaned").exists()
-    assert "Verified: the 2 repeated steps match." in runs.finish(first=first)
+    assert "Verified: 2 repeated steps match." in runs.finish(first=first)
 
 
 @both_stops
@@ -307,6 +344,24 @@ def test_step_that_is_cut_off_leaves_no_half_written_file(runs, cut, size):
     assert "not return" not in runs.finish()
     assert last.read_bytes() == b"4".ljust(size, b"\0")
     assert (runs.work / "4.pt").read_bytes() == b"whole"
+
+
+FULL_DISK = """\
+import shutil
+def fail(source, target):
+    open(target, 'w').close()
+    raise OSError('the disk is full')
+def cut():
+    shutil.copyfile = fail
+    os.system('true')
+"""
+
+
+def test_half_written_file_that_cannot_be_copied_back_is_named(runs):
+    runs.stop(program(HALF_WRITTEN.replace("CUT", "cut()").replace("SIZE", "1"), FULL_DISK))
+    assert "last.pt is only partly written" in runs.said
+    assert sorted(path.name for path in runs.work.glob("*.pt*")) == ["2.pt", "last.pt"]
+    assert "not return" not in runs.finish()
 
 
 def test_step_that_has_kept_the_stop_waiting_is_the_last(runs):

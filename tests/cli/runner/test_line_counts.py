@@ -1,5 +1,6 @@
 """What typical trainings print of ours in each attempt: where the run continues, one result, and a stop."""
 
+import contextlib
 import json
 import re
 import signal
@@ -9,6 +10,7 @@ import pytest
 from cli import Cli
 from cuda_double import ML_PYTHON
 from long_cells import install_cues
+from rank_jobs import RankJob
 
 HEAD = """\
 import os, multiprocessing, torch
@@ -78,11 +80,33 @@ arguments = transformers.TrainingArguments("out", per_device_train_batch_size=4,
 trainer = transformers.Trainer(Model(4, 1), arguments, train_dataset=[{"x": x, "labels": y} for x, y in data])
 trainer.train()
 """
+ACCELERATE = """\
+import torch, rank_cues
+from accelerate import Accelerator
+from torch.utils.data import DataLoader, TensorDataset
+from tqdm import tqdm
+torch.manual_seed(0)
+accelerator, model, step = Accelerator(cpu=True), torch.nn.Linear(4, 1), 0
+data = DataLoader(TensorDataset(torch.randn(80, 4), torch.randn(80, 1)), 4, shuffle=True)
+model, optimizer, loader = accelerator.prepare(model, torch.optim.Adam(model.parameters()), data)
+for epoch in range(3):
+    for x, y in tqdm(loader, disable=not accelerator.is_main_process):
+        loss = (model(x) - y).square().mean()
+        optimizer.zero_grad()
+        accelerator.backward(loss)
+        optimizer.step()
+        step += 1
+        with open(f"log{accelerator.process_index}.csv", "a") as log:
+            print(step, loss.item(), file=log)
+        rank_cues.step(saves=step == 7)
+accelerator.end_training()
+"""
 CONTINUING = r"Continuing at epoch \d, (step|batch) \d+ \([\d:]+\)\."
-REBUILT = CONTINUING + r" The set-up ran again first; `reitos runs show` says why\."
+REBUILT = CONTINUING + r" The set-up ran again first; `reitos runs show RUN` says why\."
 # Six steps lie between the savepoint and the kill, of which the last ones may not be recorded.
-VERIFIED = r"Verified: the ([2-6] repeated steps match|repeated step matches)\."
-PAUSED = r"Paused on request\. The same command continues at the savepoint from [\d:]+, at epoch \d, \w+ \d+\."
+VERIFIED = r"Verified: ([2-6] repeated steps match|1 repeated step matches)\."
+STOPPED = r"The same command continues at the savepoint from [\d:]+, at epoch \d, \w+ \d+\."
+PAUSED = r"Paused on request\. " + STOPPED
 slow = pytest.mark.extended
 
 
@@ -101,7 +125,10 @@ def cli():
 
 def attempt(cli, rc, *expected):
     """Runs the script, with both streams in one log as in a batch job, and checks all of our lines."""
-    log = cli("run", "train.py", "--resume", rc=rc, stderr=subprocess.STDOUT).out
+    assert_lines(cli("run", "train.py", "--resume", rc=rc, stderr=subprocess.STDOUT).out, expected)
+
+
+def assert_lines(log, expected):
     lines = [line for line in log.splitlines() if "reitos:" in line]
     assert len(lines) == len(expected), lines
     for line, pattern in zip(lines, expected, strict=True):
@@ -140,5 +167,17 @@ def test_training_that_goes_on_as_from_a_checkpoint_says_that_it_may_differ(cli)
     (cli.work / "handles.py").write_text(UNLOADABLE)
     (cli.work / "train.py").write_text(HEAD + "import handles" + loop("handles.Handle()"))
     attempt(cli, -signal.SIGKILL)
-    attempt(cli, 75, REBUILT + " The (results may|order of samples will) differ, .*", PAUSED)
+    attempt(cli, 75, REBUILT + " The (results may|order of samples will) differ.*", PAUSED)
     assert "because it cannot continue exactly" in show(cli)
+
+
+@slow
+def test_two_ranks_of_accelerate_print_each_line_once():
+    with contextlib.closing(RankJob()) as job:
+        job.write("", [[["rank", 1, "step", 13]], [["stop", 0, "step", 15]]])
+        (job.work / "train.py").write_text(ACCELERATE)
+        launcher = ["-m", "accelerate.commands.launch", "--multi_gpu", "--num_processes=2",
+                    "--main_process_ip=127.0.0.1", f"--main_process_port={job.port}"]
+        logs = [job.launch(launcher).err for _ in range(3)]
+    for log, expected in zip(logs, [(), (CONTINUING, VERIFIED, STOPPED), (CONTINUING,)], strict=True):
+        assert_lines(log, expected)

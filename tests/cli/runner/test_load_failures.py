@@ -69,17 +69,19 @@ def damage(paths):
 def test_script_resumes_from_its_own_file(machine, failure):
     kill_and_break(machine, failure)
     done = machine(*RUN)
-    assert done.out == "4 5 6 " and done.err.count("REITOS_CONTINUE=kept") == 1
+    assert done.out == "4 5 6 " and done.err.count("with --kept") == 1
     assert {"raise": "ZeroDivisionError", "sys.exit": "SystemExit"}.get(failure, "crashed") in done.err
 
 
-def test_kept_savepoint_outlasts_those_of_the_new_run(machine):
+@pytest.mark.parametrize("way", ["option", *extended("word")])
+def test_kept_savepoint_outlasts_those_of_the_new_run(machine, way):
+    options, env = (["--kept"], machine.env) if way == "option" else ([], machine.env | KEPT)
     kill_and_break(machine, "raise")
-    assert "ZeroDivisionError" in machine(*RUN, rc=2, env=machine.env | KEPT).err
+    assert "ZeroDivisionError" in machine(*RUN, *options, rc=2, env=env).err
     (machine.work / ".cache/again").touch()
     assert machine(*RUN, rc=KILLED).out == "4 5 6 "
     fragile.set_failure(machine.work, "")
-    assert machine(*RUN, env=machine.env | KEPT).out == "3 4 5 6 "
+    assert machine(*RUN, *options, env=env).out == "3 4 5 6 "
 
 
 @pytest.mark.extended
@@ -168,7 +170,22 @@ def test_program_of_a_cell():
         fragile.set_failure(nb.folder, "segfault")
         result = nb.run("%reitos continue")
         assert "4 5 6" in result.text and "3 4" not in result.text
-        assert "%env REITOS_CONTINUE=kept" in nb.shown(result)
+        assert "run `%reitos continue --kept`" in nb.shown(result)
+
+
+@pytest.mark.extended
+def test_program_of_a_cell_returns_to_its_kept_savepoint():
+    with contextlib.closing(start_daemon()) as daemon:
+        fragile.install(daemon.env["PYTHONPATH"])
+        nb = LongCellNotebook(daemon, "a")
+        (nb.folder / "train.py").write_text(RESUMING)
+        nb.c.execute(f"!{PYTHON} train.py")
+        fragile.set_failure(nb.folder, "segfault")
+        (nb.folder / ".cache/again").touch()
+        assert "4 5 6" in nb.c.execute("%reitos continue").text
+        fragile.set_failure(nb.folder, "")
+        assert "3 4 5 6" in nb.run("%reitos continue --kept").text
+        assert nb.value("__import__('os').environ.get('REITOS_CONTINUE', '').count('kept')") == "0"
 
 
 @pytest.mark.parametrize("failure", ["segfault", *extended("raise", "os._exit")])
@@ -182,6 +199,7 @@ def test_batch_cell_starts_again(machine, failure):
     if failure == "raise":
         kept = machine.env | {"REITOS_CONTINUE": "kept,restore"}
         assert "ZeroDivisionError" in machine(*run, rc=1, env=kept).err
-    assert "REITOS_CONTINUE=kept" in machine(*run).err
+        assert "ZeroDivisionError" in machine(*run, "--kept", rc=1).err
+    assert "with --kept" in machine(*run).err
     outputs = machine.read("a.out.ipynb")["cells"][1]["outputs"]
     assert "".join("".join(output.get("text", "")) for output in outputs) == "4 5 6 "

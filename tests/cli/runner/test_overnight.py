@@ -267,6 +267,58 @@ def test_a_repeated_set_up_is_no_progress(cli):
     assert done.out == "prepared\n" * 2 and "no retry of 1 is left" in done.err
 
 
+def test_a_short_run_of_a_sweep_is_not_repeated(cli):
+    (cli.work / "sweep.py").write_text("import cues, sys; print(1) if sys.argv[1] == '1' else cues.kill()")
+    done = cli(*shell("python sweep.py 1 >>table; python sweep.py 2 || exit 1"), rc=1)
+    assert (cli.work / "table").read_text() == "1\n" and "sweep.py has finished" in done.err
+
+
+def test_a_run_that_has_finished_beside_the_killed_one_is_not_repeated(cli):
+    (cli.work / "sweep.py").write_text("""
+import cues, os, sys
+open(f"started{sys.argv[1]}", "a").write("row")
+cues.wait(lambda: os.path.exists("started2" if sys.argv[1] == "1" else "ended1"))
+if sys.argv[1] == "2":
+    cues.kill()""")
+    done = cli(*shell("(python sweep.py 1; touch ended1) & python sweep.py 2 || exit 1"), rc=1)
+    assert (cli.work / "started1").read_text() == "row" and "sweep.py has finished" in done.err
+
+
+@pytest.mark.parametrize("step", [1, 4], ids=["unsaved", "saved"])
+def test_a_retry_without_a_savepoint_names_the_files_that_it_finds(cli, step):
+    write(cli, "cues.kill()", step)
+    edit(cli, "    time.sleep(0.03)", "    with open('rows', 'a') as rows: print(step, file=rows)")
+    assert bool(re.search(r"finds its own \S*rows\.", cli(*RUN, "--retry", "1").err)) == (step == 1)
+
+
+def test_a_retry_that_skips_the_killed_run_fails(cli):
+    write(cli, "cues.kill()", 4)
+    done = cli(*shell('if mkdir "$HOME/.cache/once"; then python train.py || exit 1; fi'), rc=1)
+    assert "has not continued the failed run" in done.err
+
+
+def test_a_killed_run_that_a_sweep_has_passed_over_is_named(cli):
+    (cli.work / "sweep.py").write_text("import cues, sys; cues.kill() if sys.argv[1] == '1' else print(2)")
+    done = cli(*shell("python sweep.py 1; python sweep.py 2"))
+    assert done.out == "2\n" and "has not continued the failed run" in done.err
+
+
+@pytest.mark.parametrize("step", [1, 4], ids=["unsaved", "saved"])
+def test_a_retry_writes_each_row_of_its_output_once(cli, step):
+    write(cli, "cues.kill()", step)
+    edit(cli, "    time.sleep(0.03)", "    print(step, flush=True)")
+    with open(cli.work / "rows", "w") as rows:
+        cli(*RUN, "--retry", "1", stdout=rows)
+    assert (cli.work / "rows").read_text().split() == [*map(str, range(12)), *TOTAL.split()]
+    assert (cli.work / "rows.after-savepoint").read_text().split()[-1] == str(step)
+
+
+def test_a_run_that_has_consumed_an_input_does_not_start_again(cli):
+    (cli.work / "item").write_text("1")
+    (cli.work / "train.py").write_text("import cues, os; open('item').read(); os.remove('item'); cues.kill()")
+    assert "has removed inputs such as" in cli(*RUN, "--retry", "1", rc=-signal.SIGKILL).err
+
+
 READS_AND_CRASHES = 'read first <&FD; mkdir once && kill -9 $$; echo $first; cat <&FD'
 
 

@@ -3,7 +3,9 @@
 import os
 import signal
 import subprocess
+import tempfile
 from contextlib import closing
+from pathlib import Path
 
 import pipeline_programs as pipelines
 import pytest
@@ -41,14 +43,15 @@ def write(cli, program):
 
 def finish(cli, command):
     """Returns the exit code, the output and the errors. Files take them, since workers outlive a kill."""
-    with open(cli.home / "out", "w+") as out, open(cli.home / "err", "w+") as err:
+    logs = Path(tempfile.mkdtemp(dir=cli.home))  # a log that is used again would get its earlier output back
+    with open(logs / "out", "w+") as out, open(logs / "err", "w+") as err:
         process = subprocess.Popen(command, cwd=cli.work, env=cli.env, stdout=out, stderr=err,
                                    stdin=subprocess.DEVNULL, start_new_session=True)
         try:
             process.wait(DEADLINE)
         finally:
             end_group(process.pid)
-    return process.returncode, (cli.home / "out").read_text(), (cli.home / "err").read_text()
+    return process.returncode, (logs / "out").read_text(), (logs / "err").read_text()
 
 
 def end_group(leader):

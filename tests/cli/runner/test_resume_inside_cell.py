@@ -139,9 +139,12 @@ def test_a_corrected_helper_reaches_the_running_loop(cli):
     assert printed(cli, 4) == ["1", str(3 + 100 * 12 + 10 * 13)]
 
 
-def test_a_helper_runs_again_without_the_option(cli):
+def test_an_earlier_edit_discards_no_progress_unasked(cli):
     resume(cli, SETUP, HELPER, "scale = Scale()", USES_HELPER, rc=1)
     (cli.work / "cue-second").touch()
     edited = HELPER.replace("return i", "return 10 * i", 1)
-    assert "after cell 1" in resume(cli, SETUP, edited, "scale = Scale()", USES_HELPER)
+    cells = SETUP, edited, "scale = Scale()", USES_HELPER
+    before = cli.read("a.out.ipynb")
+    assert "would discard" in resume(cli, *cells, rc=2) and cli.read("a.out.ipynb") == before
+    assert "after cell 1" in resume(cli, *cells, word="start-again")
     assert printed(cli, 3)[-1] == "280"

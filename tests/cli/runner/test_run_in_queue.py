@@ -17,9 +17,9 @@ for line in sys.stdin:
 RETAIN = "cu.call('cuDevicePrimaryCtxRetain', ctypes.byref(ctypes.c_void_p()), {})"
 
 
-def start(lab, *options, arguments=()):
+def start(lab, *options, arguments=(), source=""):
     """Returns a script that evaluates its input. Its `view` says which GPUs it sees."""
-    (lab.folder / "script.py").write_text(SCRIPT)
+    (lab.folder / "script.py").write_text(SCRIPT + source)
     lab.daemon.env["REITOS_PYTHON"] = str(VENV / "bin/python")
     script = lab.start("run", *options, "script.py", *arguments, cwd=lab.folder, stdin=subprocess.PIPE)
     script.view = script.stdout.readline().strip()
@@ -94,6 +94,48 @@ def test_scripts_take_different_gpus_unless_they_name_one(gpu_lab):
     assert evaluate(scripts[1], "") == "0"
     for script in scripts:
         finish(script)
+
+
+def test_a_number_that_a_script_gets_from_another_file_is_the_hosts(gpu_lab):
+    lab = gpu_lab(gpus=2, shared=True)
+    finish_cell = lab.occupy(lab.notebook())
+    for name, text in {"chosen.yaml": "gpu: 1", "chosen.json": '{"device_ids": [1]}', "chosen.py": "GPU = 1",
+                       "any.yaml": "device: cuda\nepochs: 1"}.items():
+        (lab.folder / name).write_text(text)
+    for ordinal, options in ((1, {"arguments": ["--", "--config", "chosen.yaml"]}),
+                             (1, {"arguments": ["--", "--config=chosen.json"]}),
+                             (1, {"arguments": ["--", "-m", "chosen"]}),
+                             (1, {"source": "open('chosen.yaml')"}),
+                             (1, {"source": "from chosen import GPU"}),
+                             (1, {"arguments": ["--", "--gpu", "1"]}),
+                             (1, {"source": "option = lambda parser: parser.add('--gpu', default=1)"}),
+                             (0, {"arguments": ["--", "--device", "cuda", "--num-gpus", "1"]}),
+                             (0, {"source": "pick = lambda rank: f'cuda:{rank}'  # such as 'cuda:1'"}),
+                             (0, {"source": "trainer = dict(devices=1, n_gpu=1)"}),
+                             (0, {"arguments": ["--", "--config", "any.yaml"]}),
+                             (0, {"source": "chosen = lambda batch: batch.cuda(non_blocking=True)"})):
+        script = start(lab, **options)
+        assert evaluate(script, RETAIN.format(ordinal)) == "None"
+        assert script.pid in lab.cuda.processes(1), options
+        finish(script)
+    finish_cell()
+
+
+@pytest.mark.parametrize("options", [[], ["--need", "cpu=1"]], ids=["plain", "cores"])
+def test_a_program_that_has_ended_does_not_renumber_the_gpus_of_the_next(gpu_lab, options):
+    lab = gpu_lab(gpus=2, shared=True)
+    finish_cell = lab.occupy(lab.notebook())
+    (lab.folder / "first.py").write_text("import cu\ncu.put(bytes(1))")
+    (lab.folder / "second.py").write_text(
+        "import cu, os\ncu.put(bytes(1))\nprint(os.getpid(), flush=True)\ninput()")
+    python = lab.daemon.env["REITOS_PYTHON"] = str(VENV / "bin/python")
+    commands = f"{python} first.py && CUDA_VISIBLE_DEVICES=1 {python} second.py"
+    job = lab.start("run", "--resume", *options, "--", "sh", "-c", commands, cwd=lab.folder,
+                    stdin=subprocess.PIPE)
+    assert int(job.stdout.readline()) in lab.cuda.processes(1)
+    send(job, "")
+    finish(job)
+    finish_cell()
 
 
 @pytest.mark.parametrize("brokered", [False], ids=["local"])  # a broker would not get the variable

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from cli import PYTHON, Cli
 from long_cells import CUES, install_cues
+from run_status import notes_of
 from waiting import DEADLINE
 
 RUN = "run", "train.py", "--resume"
@@ -80,14 +81,15 @@ def test_notice_keeps_the_name_of_a_file(cli):
     source = TRAIN.replace("STOP", "kill_if(True)").replace("steps.log", "notes on the cell.csv")
     (cli.work / "train.py").write_text(source)
     cli(*RUN, rc=-signal.SIGKILL)
-    assert "notes on the cell.csv" in cli(*RUN).err
+    cli(*RUN)
+    assert "Files returned to the savepoint: notes on the cell.csv" in notes_of(cli.data)
 
 
 SAME = {
     "identity": "import sys, os\n"
                 "print(sys.argv, sys.orig_argv[1:], sys.path, __file__, __name__, __spec__, __package__)\n"
                 "print(sorted(globals()), type(__loader__), __builtins__, 'IPython' in sys.modules)\n"
-                "print(os.getcwd(), sorted(os.environ.keys() - {'REITOS_STATE_AUTOSAVE'}))",
+                "print(os.getcwd(), sorted(os.environ.keys() - {'REITOS_STATE_AUTOSAVE', 'REITOS_WRITES'}))",
     "streams": "import os, subprocess, sys\nprint(input(), flush=True)\nos.write(1, b'native\\n')\n"
                "subprocess.run(['echo', 'child'])\nsys.stderr.write('\\r50%')\nprint(sys.stdin.read())",
     "exit code": "import atexit, sys\natexit.register(print, 'bye')\nsys.exit(7)",

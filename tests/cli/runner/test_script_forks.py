@@ -130,10 +130,12 @@ class Project(RentedMachine):
         return self.train("b", 0.25, "--fork", "a", *options, **named)
 
     def state_of(self, name):
-        """Returns the run's outputs, run files, undo logs and savepoints, without claims and journals."""
+        """Returns the run's outputs, run files, undo logs and savepoints, without what forks record there."""
         run = self.json("runs", "show", name)
         folders = self.work / "runs" / name, run["run_file"], self.data / "undo" / run["lineage"]
-        return [*(without(without(tree(folder), ".forks"), "writes") for folder in folders), run["savepoints"]]
+        trees = [without(without(tree(folder), ".forks"), "writes") for folder in folders]
+        kept = [{path: data for path, data in each.items() if ".shown-" not in path} for each in trees]
+        return [*kept, run["savepoints"]]
 
     def run_twin(self, name, change="pass"):
         """Returns the outputs of plain Python, which starts at 0.5 and runs `change` after each step."""
@@ -194,6 +196,13 @@ def test_set_up_of_a_fork_writes_an_hdf5_file(project):
                      after="print(h5py.File(f'{args.out}/rate.h5')['lr'][()])"))
     project.train("a", 0.5, kill=3)
     assert project.fork("--apply").out.split() == ["3", "4", "5", "0.25"]
+
+
+def test_apply_accepts_nothing_newer_than_the_plan_of_a_fork(project):
+    project.train("a", 0.5, kill=5)
+    project.train("b", 0.1, "--fork", "a", rc=2)
+    assert "were not shown before" in project.fork("--apply", rc=2).err
+    assert first_step(project.fork("--apply")) == 5
 
 
 def test_fork_before_the_first_savepoint_says_so(project):
@@ -281,6 +290,49 @@ def test_outputs_follow_a_value_in_their_names(project):
     project("run", "train.py", "--resume", "--name", "b", "--fork", "train.py", "--apply", "--", "--lr", 0.25)
     assert (project.work / "log_0.25.txt").read_text().split()[1::2] == ["0.5"] * 2 + ["0.25"] * 4
     assert (project.work / "log_0.5.txt").read_text().split()[1::2] == ["0.5"] * 3
+
+
+def test_fork_gets_a_cache_in_the_output_folder(project):
+    project.use(loop('Path(f"{args.out}/.cache/{step}").write_text(str(args.lr))',
+                     before='os.makedirs(f"{args.out}/.cache")'))
+    project.train("a", 0.5, kill=3)
+    project.fork("--apply")
+    assert tree(project.work / "runs/b/.cache") == {str(n): b"0.5" if n < 3 else b"0.25" for n in range(6)}
+
+
+@pytest.mark.parametrize("name, rates, named", [
+    ("recall_{1 / 2}.txt", (0.5, 0.25), "runs/b/recall_0.25.txt"),
+    ("log{args.lr:g}.txt", (7, 8), "runs/b/log7.txt"), ("epoch{step}.txt", (1, 2), None)])
+def test_name_with_a_changed_value_is_reported(project, name, rates, named):
+    project.use(loop(f'print(args.lr, file=open(f"{{args.out}}/{name}", "a"), flush=True)',
+                     before="os.makedirs(args.out)"))
+    project.train("a", rates[0], kill=3)
+    errors = project.train("b", rates[1], "--fork", "a", "--apply").err
+    assert f"earlier results are in {named}." in errors if named else "earlier results" not in errors
+
+
+@pytest.mark.parametrize("rates", ["chain(repeat(0.3, 4), repeat(args.lr))",
+                                   "chain(repeat(0.3, 1), repeat(args.lr))", "repeat(args.lr)"])
+def test_plan_names_an_iterator_that_keeps_the_old_value(project, rates):
+    project.use(loop("print(next(rates), args.lr)", f"from itertools import chain, repeat\nrates = {rates}"))
+    project.train("a", 0.5, kill=3)
+    assert "rates" in project.fork("--apply", rc=2).err
+
+
+def test_plan_names_copies_that_keep_the_old_value(project):
+    project.use(loop("agents.append(copy.deepcopy(template)); print(agents[0].rate)",
+                     "import copy\nclass Agent: pass\ntemplate, agents = Agent(), []\ntemplate.rate = args.lr"))
+    project.train("a", 0.5, kill=3)
+    assert "they keep the old value" in project.fork(rc=2).err
+
+
+def test_path_in_a_class_attribute_moves(project):
+    project.use(loop('Best.path = Best.path or f"{args.out}/best"; Path(Best.path).write_text(str(args.lr))',
+                     before="os.makedirs(args.out)\nclass Best: path = None"))
+    project.train("a", 0.5, kill=2)
+    said = project.fork("--apply").err
+    assert "stores savepoints" not in said and "has read" not in said
+    assert tree(project.work / "runs/b") == {"best": b"0.25"}
 
 
 def test_unforeseen_write_stops_the_fork(project):
@@ -412,6 +464,16 @@ def test_path_within_a_text_cannot_reach_the_original(project):
     project.train("a", 0.5, kill=2)
     assert "runs/a/x belongs to a" in project.fork("--apply", rc=1).err
     assert (project.work / "runs/a/x").read_text() == "2"
+
+
+def test_read_through_a_path_in_a_copied_file_is_named(project):
+    body = 'best = Path(args.out, "best"); best.write_text(str(args.lr)); step or card.write_text(str(best))'
+    project.use(loop(body, before='os.makedirs(args.out); card = Path(args.out, "card")',
+                     after="print(*(Path(card.read_text()).read_text() for _ in range(2)))"))
+    project.train("a", 0.5, kill=2)
+    done = project.fork("--apply")
+    assert done.out.split() == ["0.5", "0.5"]
+    assert done.err.count("has read runs/a/best, which belongs to a") == 1
 
 
 def test_shared_temporary_folder_is_refused(project):

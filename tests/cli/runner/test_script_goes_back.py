@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -93,14 +94,13 @@ def test_finished_script_goes_back_with_a_lower_rate(project):
     before = project.files()
     assert before["model.txt"] == b"nan\n" and "train.resume" not in before
     assert [(run["state"], run["position"]) for run in project.json("runs")["runs"]] == [("finished", None)]
-    assert "--from" in project("runs", "export", "train.py", "loss", "loss.json", rc=2).err
     assert json.loads(project.train(0.5, *BACK, "--dry-run", "--json").out)["outcome"] == "needs-consent"
     assert "--apply" in project.train(0.5, *BACK, rc=2).err
     assert "no such savepoint" in project.train(0.5, "--from", 99, rc=2).err
     assert project.files() == before
     assert first_step(project.train(0.5, *BACK, "--apply")) == 2
     project.assert_changed_after(1, 0.5)
-    kept = [content for name, content in project.files().items() if "after-savepoint" in name]
+    kept = [path.read_bytes() for path in project.work.glob(".after-savepoint/**/*") if path.is_file()]
     assert b"nan\n" in kept and any(content.endswith(b"8 nan\n") for content in kept)
     assert first_step(project.train(0.5)) == 0
 
@@ -119,14 +119,27 @@ def test_repeated_command_keeps_its_progress(project):
 def test_second_attempt_from_the_same_savepoint(project):
     project.train(2)
     project.train(1.5, *BACK, "--apply", kill=6)
-    assert "back-again" in project.train(1.25, *BACK, "--apply", rc=2, SLURM_JOB_ID="48151").err
+    assert "To go back again" in project.train(1.25, *BACK, "--apply", rc=2, SLURM_JOB_ID="48151").err
     assert first_step(project.train(1.25, *BACK, "--apply", kill=6)) == 2
     project.set_scale(0.5)
-    assert "back-again" in project.train(1.25, *BACK, "--apply", rc=2).err
+    assert "To go back again" in project.train(1.25, *BACK, "--apply", rc=2).err
     assert first_step(project.train(1.25, *BACK, "--apply", kill=6, REITOS_CONTINUE="back-again")) == 2
     requeued = project.train(1.25, *BACK, "--apply", REITOS_CONTINUE="back-again", SLURM_RESTART_COUNT="1")
     assert first_step(requeued) == 6
     project.assert_changed_after(1, 0.625)
+
+
+@pytest.mark.parametrize("command", [(), pytest.param((PYTHON, "train.py"), marks=pytest.mark.extended)],
+                         ids=["script", "command"])
+def test_job_goes_back_again_as_its_notice_says(project, command):
+    job = {"command": command, "SLURM_JOB_ID": "48151"}
+    project.train(2, **job)
+    project.train(1.5, *BACK, "--apply", kill=6, **job)
+    refused = project.train(0.5, *BACK, "--apply", rc=2, **job)
+    [path] = re.findall(r"To go back again, delete (\S+) and repeat the command", refused.err)
+    subprocess.run(["sh", "-c", f"rm {path}"], cwd=project.work, check=True)
+    assert first_step(project.train(0.5, *BACK, "--apply", **job)) == 2
+    project.assert_changed_after(1, 0.5)
 
 
 @pytest.mark.extended

@@ -153,7 +153,7 @@ def test_edits_do_not_reach_a_script_that_has_stepped_aside(gpu_lab):
         release()
         run.await_lines()
         run.assert_undisturbed()
-        assert run.departures() == 2 and run.read("err").count("Not verified: no steps were repeated.") == 1
+        assert run.departures() == 2 and run.read("err").count("Not verified: no steps were repeated") == 1
         assert not list(Path(lab.daemon.data, "protection").glob("*-preemption"))
 
 

@@ -402,6 +402,7 @@ def test_plan_and_its_application_repeat_no_known_side(project, counter, is_outd
     project.finish("", rc=2)
     if is_outdated:
         (project.work / "size.txt").write_text("16")
+        assert "not shown before" in project.finish("apply", rc=2).err
     assert project.finish("apply").out == f"[64, 64, {size}, {size}]\n"
     assert count() - 1 == runs
 
@@ -499,7 +500,7 @@ def test_plan_names_what_the_running_iteration_keeps(project):
     project.edit("Batches(size)", "Batches(-size)")
     plan = project.plan("30")
     assert "setting-stale" in plan["batches"]
-    assert "edit-from-next-iteration" in plan["line 15 (`batches = Batches(-size)`) of train()"]
+    assert "edit-from-next-iteration" in plan["line 15 (`batches = Batches(-size)`) of train() in train.py"]
 
 
 @pytest.mark.extended

@@ -220,7 +220,7 @@ def main():
     os.kill(pid, 9)
     os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
 """ + STEPS),
-    "counting iterator": ("of `serve()` cannot be saved", """
+    "counting iterator": ("the wait of `serve()` on line", """
 def serve(pipe):
     for number, request in enumerate(iter(pipe.recv, None)):
         pipe.send(number)

@@ -196,6 +196,14 @@ def test_a_paused_cell_resumes_when_its_daemon_has_restarted(cluster):
     assert run.writers() == [kernel]
 
 
+def test_without_the_option_a_node_whose_daemon_has_died_pauses_its_cell(cluster):
+    run = Run(cluster, 2)
+    (kernel,) = run.writers()
+    run.c.nodes[1].kill()
+    assert "%reitos continue" in run.nb.collect(run.cell).reply["evalue"]
+    wait_until(lambda: is_stopped(kernel), "the lease to expire")
+
+
 def test_without_the_option_the_error_names_the_savepoint(cluster):
     run = Run(cluster, 2)
     run.c.nodes[1].lose()
@@ -205,7 +213,7 @@ def test_without_the_option_the_error_names_the_savepoint(cluster):
     wait_until(lambda: run.events() == ["failed:0"], "the notification")
     run.release(2, 5)
     notice = run.nb.shown(run.nb.run("%reitos continue"))
-    assert "Files NOT returned" in notice and "beats (changed, and this host has no record of how)" in notice
+    assert "Files NOT returned" in notice and "any that the cell first wrote after it" in notice
     assert run.nb.text(REPORT).split() == [*STEPS, "32"]
 
 

@@ -104,6 +104,22 @@ def test_files_that_a_child_process_writes_to_scratch_space_leave_the_job(facili
     assert files == {"ada/runs/a/model": "trained\n", "ada/log": "done\n"}
 
 
+def test_a_cell_stops_before_it_reads_another_jobs_file(facility):
+    local = facility.folder("local")
+    sbatch = facility.slurm / "sbatch"
+    sbatch.write_text(sbatch.read_text().replace(
+        "&& exec", f"&& echo other | tee {local}/a {local}/b {local}/c >/dev/null && exec"))
+    nb = facility.serve().open()
+    nb.run(f"import os; from pathlib import Path; local = Path('{local}')\n"
+           "for name in 'abc': (local / name).write_text('own')")
+    read = GPU + "print((local / 'a').read_text().strip())"
+    stopped = nb.run(read, status="error", timeout=DEADLINE)
+    assert f"{local}/a on this host is not the file" in str([each["content"] for each in stopped.messages])
+    assert nb.text(read) == "other"
+    assert nb.text(f"""{GPU}(local / 'b').write_text('new'); os.system('printf newer >{local}/c')
+print((local / 'b').read_text(), (local / 'c').read_text())""") == "new newer"
+
+
 @pytest.mark.extended
 def test_a_program_that_cannot_be_observed_is_named(facility):
     local = facility.folder("local")

@@ -236,7 +236,10 @@ static CUresult inject_copy_fault(size_t size)
         driver.machine->copies_before_error--;
         return CUDA_SUCCESS;
     }
-    return (CUresult)driver.machine->copy_error;
+    CUresult result = (CUresult)driver.machine->copy_error;
+    if (result && driver.machine->copy_fails_once)
+        driver.machine->copy_error = 0;
+    return result;
 }
 
 #define DEFINE_COPY(name, async_name, to_type, from_type)                            \

@@ -44,7 +44,7 @@ struct machine {
     _Atomic int64_t checkpoint_api, queries_block, launch_ms, corrupt_restore;
     _Atomic int64_t cuda_version, handover_ms_per_gib, time_slicing, moves, stale_bus_id;
     _Atomic int64_t clean_failures, private_calls_block, copy_ms_per_gib, copy_error;
-    _Atomic int64_t copies_before_error;
+    _Atomic int64_t copies_before_error, copy_fails_once;
     _Atomic int64_t fault[STEPS], probe_fault[STEPS], delay_ms[STEPS];
     _Atomic int64_t lost[GPUS_MAX], foreign[GPUS_MAX], busy_until_ns[GPUS_MAX];
     _Atomic int64_t attempts[STEPS], peak_processes[GPUS_MAX];

@@ -169,7 +169,15 @@ loader.size = <<4|2>>"""), HALVED),
     "split-redrawn-rescaled": Case(splitting("<<1|2>>", "n / <<7|9.1>>"), REFUSED, codes="moves-split"),
     "split-redrawn-labelled": Case(splitting("<<1|2>>", "f'<<a|b>>{n}'", "n % 3"), REFUSED,
                                    codes="moves-split"),
-    "split-untraced": Case(splitting("1", "f'<<a|b>>{n}'"), "log[0] != log[-1]", codes="split-unknown"),
+    "split-untraced": Case(splitting("<<1|2>>", "f'<<a|b>>{n}'"), REFUSED, codes="split-untraced"),
+    "split-untraced-shorter": Case(splitting("1", "f'<<a|b>>{n}'").replace("28", "<<28|24>>")
+                                   .replace(", 40)\n", ", <<40|34>>)\n"), REFUSED, codes="split-untraced"),
+    "split-same-labels": Case(splitting("1", "f'<<a|b>>{n}'", "n % 2"), "log[0] != log[-1]"),
+    "two-sets-of-points": Case(epochs("inner, edge = [[n / size for n in range(size)] for size in "
+                                      "<<(20, 10)|(23, 13)>>]", "len(inner + edge)"),
+                               "log == [30, 30, 36, 36]", codes="split-unknown"),
+    "split-untraced-resized": Case(splitting("1", "f'<<a|b>>{n}'").replace("28", "<<28|24>>"), REFUSED,
+                                   codes="moves-split"),
     "deleted-in-only-pass": Case("data = [n for n in range(100, 112) if <<True|n != 101>>]\nlog = []\n"
                                  "for start in range(0, len(data), 2):\n"
                                  "    log.append(data[start:start + 2])\n    save_if(len(log) == 2)\n",
@@ -339,6 +347,10 @@ TORCH = {
                                      "loader = DataLoader(train, 4, shuffle=True)"),
                              "set(sum(log, [])).isdisjoint(test) and sorted([*train, *test]) == data",
                              ["data"], "keeps-split"),
+    "untraced-below-split": Case(epochs(
+        "from torch.utils.data import Subset\ndata = [f'<<a|b>>{<<n|19 - n>>}' for n in range(20)]\n"
+        "first, second = Subset(data, range(15)), Subset(data, range(15, 20))", "first[0]"),
+        REFUSED, codes="split-untraced"),
     "other-split": Case(loading("torch.manual_seed(<<1|2>>)\ntrain, test = random_split(data, [20, 6])\n"
                                 "loader = DataLoader(train)"), REFUSED, codes="moves-split"),
     "other-scaled-split": Case(loading("torch.manual_seed(<<1|2>>)\nx = torch.arange(60.).view(30, 2) ** 2\n"

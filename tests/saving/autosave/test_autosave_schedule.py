@@ -32,6 +32,20 @@ def test_reported_interval_is_the_real_one(cost, words):
     assert words in MODULE["describe_interval"](60, cost)
 
 
+def test_write_budget_delays_only_the_saves_that_nothing_asks_for():
+    now = 0.0
+    schedule = Schedule(60, lambda: now)
+    schedule.write_interval = 745
+    now = 744
+    assert not schedule.resumable_is_due() and not schedule.snapshot_is_due(False)
+    for request in "urgent", "requested", "pausing", "interrupting", "preempting":
+        setattr(schedule, request, True)
+        assert schedule.resumable_is_due()
+        setattr(schedule, request, False)
+    now = 745
+    assert schedule.resumable_is_due()
+
+
 def test_cheap_saves_follow_the_interval():
     resumable, snapshots, _ = simulate(cost=0.125, iteration=1)
     assert resumable[0] == 60 and not snapshots
@@ -135,3 +149,18 @@ def test_savepoints_resume_once_the_cause_of_slow_ones_has_passed():
     assert schedule.seconds_until_due() > 600
     schedule.recover()
     assert schedule.seconds_until_due() == pytest.approx(60)
+
+
+def test_saves_that_become_slow_after_hours_do_not_spend_what_was_left_over():
+    found, _ = gaps(itertools.chain([0.125] * 600, itertools.repeat(4.5)), seconds=12 * 3600)
+    assert set(found[:602]) == {60} and found[602:] == pytest.approx([297] * len(found[602:]), abs=3)
+
+
+def test_a_savepoint_that_a_verification_has_held_back_precedes_any_snapshot():
+    now = 0.0
+    schedule = Schedule(60, lambda: now)
+    schedule.is_held, now = True, 200
+    schedule.release()
+    assert schedule.resumable_is_due() and not schedule.snapshot_is_due(True)
+    now += 15
+    assert schedule.snapshot_is_due(True)

@@ -156,7 +156,8 @@ def test_timestamp_stays_and_the_clock_is_named(nb, name):
     before = nb.value(timestamp)
     notice = nb.shown(nb.run("%reitos continue"))
     assert nb.value(timestamp) == before
-    assert re.search(r"The clock ran on: the cell compares (time\.time|datetime\.now)\(\)", notice), notice
+    assert re.search(r"time limit, because the cell compares the clock, (time\.time|datetime\.now)\(\)", notice)
+    assert "raise that limit. If it has no limit, ignore this." in notice
 
 
 @pytest.mark.parametrize("name", QUIET)
@@ -191,7 +192,7 @@ def test_budget_continues_in_a_program_with_thousands_of_measurements(nb):
 def test_cell_continues_with_a_notice_if_the_analysis_runs_out_of_time(nb):
     nb.run("__import__('reitos.autosave.clocks.flow').autosave.clocks.flow.QUERIES_CPU_S = -1")
     notice = continued(nb, loop("time.time() - start < 1e9", START))
-    assert "could not be checked" in notice and "too large" in notice and nb.value("len(done)") == "8", notice
+    assert "limits has failed" in notice and "too large" in notice and nb.value("len(done)") == "8", notice
 
 
 def test_budget_continues_after_a_pause(nb):
@@ -224,7 +225,7 @@ def test_savepoint_without_clocks_continues_with_a_notice(nb):
     nb.run(loop(ELAPSED, "ago(); start = time.time()"), "error")
     before = nb.value("start")
     notice = nb.shown(nb.run("%reitos continue"))
-    assert "The clock ran on: the cell compares time.time() with start" in notice
+    assert "the cell compares the clock, time.time(), with start" in notice
     assert nb.value("start, len(done)") == f"({before}, 8)"
 
 

@@ -1,4 +1,4 @@
-"""Repairs reach what a library has compiled or tracks, or a notice says that they do not."""
+"""Repairs reach what a library has compiled or tracks, or are refused."""
 
 import pytest
 from daemon import REPO
@@ -42,7 +42,7 @@ def test_corrected_helper(name):
         notebook.run(HELPER.format(-1))
         result = notebook.c.execute("%reitos continue", timeout=scaled(300))
         if name == "tensorflow":
-            assert "may still run the old code: step" in notebook.shown(result)
+            assert "Run the definition of step again" in result.reply["evalue"]
             notebook.run(step)
             notebook.run("%reitos continue", timeout=scaled(300))
         assert notebook.value("done") == "[0, 1, 2, -3, -4, -5]"

@@ -250,7 +250,7 @@ def test_edit_above_a_suspended_generator_is_named(nb):
     nb.run(define.replace("=1", "=2").replace("= 0", "= 1"))
     doubts = nb.doubts()
     for edit in "the default of scale of stream()", "line 2 (`shift = 1`) of stream()":
-        assert doubts[edit] == "edit-without-effect"
+        assert doubts[edit] == "edit-from-next-call"
 
 
 @pytest.mark.parametrize("edited", ["scale", "shift"])
@@ -432,3 +432,37 @@ def test_set_up_runs_again_under_a_magic(nb, magic):
     assert (nb.folder / "commands").read_text() == "ran\n"
     if magic == "%%time":  # a script that was just written is too new for the outcome to be kept
         assert "set-up-running" not in str(applied.messages)
+
+
+def test_edit_of_a_line_that_cannot_run_again_is_refused(nb):
+    once = "assert not __import__('os').path.exists('failed')\n"
+    nb.run(once + CELL, "error")
+    (nb.folder / "failed").touch()
+    refused = continue_with(nb, once + FIXED.replace("rate = 1", "rate = 2"), "error", "--apply")
+    assert "! line 2 (`rate = 2`)" in refused.reply["evalue"]
+    continue_with(nb, once + FIXED)
+    assert nb.value("done") == repr(list(range(8)))
+
+
+COMPILER = """import functools, types
+class Compiled:
+    def __init__(self, function):
+        functools.update_wrapper(self, function)
+        self.code = {name: function.__globals__[name].__code__ for name in function.__code__.co_names}
+    def __call__(self, x):
+        frozen = {name: types.FunctionType(code, {}) for name, code in self.code.items()}
+        return types.FunctionType(self.__wrapped__.__code__, frozen)(x)
+"""
+
+
+def test_edit_that_a_compiled_function_would_miss_is_refused(nb):
+    (nb.folder / "numba.py").write_text(COMPILER)  # a mock, which keeps the code that it has first seen
+    step = "@numba.Compiled\ndef step(x): return scale(x)"
+    nb.run(f"import numba\ndef scale(x): return x\n{step}\n@numba.Compiled\ndef other(x): return x")
+    nb.run(CELL.replace("i * rate", "step(i)"), "error")
+    nb.run("def scale(x): return -x")
+    fixed = FIXED.replace("i * rate", "step(i)")
+    assert "Run the definition of step again" in continue_with(nb, fixed, "error", "--apply").reply["evalue"]
+    nb.run(step)
+    continue_with(nb, fixed)
+    assert nb.value("done") == repr([0, 1, 2, -3, -4, -5, -6, -7])

@@ -142,7 +142,24 @@ def test_every_savepoint_is_written_where_memory_is_unsafe(cli, cause):
     cli.env["SLURM_OOM_KILL_STEP"] = str(int(cause == "slurm"))
     cues = [] if cause == "slurm" else [cause]
     write_plan(cli.work, {0: [*cues, "save"], 1: ["save"], 2: ["is_written", "save"], 3: ["is_written"]})
-    assert cli(*SCRIPT).err == ""
+    assert "stay in memory" not in cli(*SCRIPT).err
+
+
+@pytest.mark.parametrize("cause", ["share_oom_group", "lack_memory_for_two"])
+@pytest.mark.parametrize("end", ["loop ends", "write fails"])
+def test_savepoints_that_cannot_wait_become_rarer_while_their_loop_is_saved(cli, cause, end):
+    write_mock_groups(cli.work / ".cache/root", "/", {"self": "/"})
+    (cli.work / "train.py").write_text(f"{PROGRAM}deferral_cues.has_usual_interval()")
+    last = ["note_failed_write", "has_usual_interval"] if end == "write fails" else ["has_long_interval"]
+    write_plan(cli.work, {0: [cause, "save"], 1: ["save"], 2: ["has_usual_interval", "save"],
+                          3: ["is_written", "has_long_interval"], 7: last})
+    errors = cli(*SCRIPT).err
+    assert errors.count("20 min apart") == 1 and "A crash can lose that much work" in errors
+
+
+def test_savepoints_that_wait_in_memory_keep_their_interval(cli):
+    write_plan(cli.work, {**{step: ["save"] for step in range(4)}, 4: ["is_deferred", "has_usual_interval"]})
+    assert "min apart" not in cli(*SCRIPT).err
 
 
 def test_which_control_groups_are_killed_together(tmp_path):

@@ -50,13 +50,22 @@ def test_a_file_of_the_set_up_is_an_input(cli, pattern):
 
 
 def test_a_file_counts_as_it_was_when_it_was_read(cli):
-    edit = "import os\nos.system('echo edited >> data/$((700 * 2)).txt')\nopen('data/1400.txt').close()\n"
+    # Without a journal, the child stands for an editor. Otherwise its write would be the run's own.
+    edit = ("import subprocess\n"
+            "subprocess.run('echo edited >> data/$((700 * 2)).txt', shell=True, env={'REITOS_WRITES': ''})\n"
+            "open('data/1400.txt').close()\n")
     run_until_killed(cli, "read('data/{}.txt')\n" + edit + LOOP.format("pass"))
     assert changed_files(cli) == ["data/1400.txt"]
 
 
 def test_a_file_that_the_script_then_writes_is_no_input(cli):
     run_until_killed(cli, "read('data/{}.txt')\nopen('data/1400.txt', 'w').close()\n" + LOOP.format("pass"))
+    assert changed_files(cli) == []
+
+
+def test_a_file_that_a_child_then_writes_is_no_input(cli):
+    edit = "import os\nos.system('echo edited | tee -a data/5.txt >> data/1400.txt')\n"  # only one is deferred
+    run_until_killed(cli, "read('data/{}.txt')\n" + edit + LOOP.format("pass"))
     assert changed_files(cli) == []
 
 

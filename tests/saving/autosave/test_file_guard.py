@@ -1,8 +1,10 @@
 """A run does not continue over replaced outputs, or from a savepoint that would displace newer work."""
 
 import contextlib
+import os
 import runpy
 import re
+import shutil
 import signal
 
 import pytest
@@ -24,6 +26,13 @@ for step in range(5):
         pathlib.Path(".cache").mkdir()
         raise RuntimeError("cue")
 print("evaluated", open("best").read())
+"""
+LAST = f"""{CUES}
+import pathlib
+for step in range(5):
+    pathlib.Path("last").write_text(str(step))
+    save_if(step == 1)
+    kill_if(step == 3)
 """
 # Its second loop runs in a generator that a native function drives, where no savepoint is possible.
 OWN_CHECKPOINTS = f"""{CUES}
@@ -136,6 +145,19 @@ def test_rerun_of_the_cell_does_not_hide_the_change(nb, edit):
     assert "best (replaced)" in nb.run(f"%reitos continue {nb.autosaves()[0]['version']}", "error").text
 
 
+@pytest.mark.parametrize("hours", [0, 2])
+def test_much_newer_checkpoint_stops_a_host_without_the_undo_log(machine, hours):
+    (machine.work / "train.py").write_text(LAST)
+    machine(*RUN, rc=-signal.SIGKILL)
+    shutil.rmtree(machine.data / "undo")
+    last = machine.work / "last"
+    os.utime(last, ns=(0, last.stat().st_mtime_ns + hours * 3600 * 10 ** 9))
+    if hours:
+        assert "last (replaced)" in machine(*RUN, rc=2).err and last.read_text() == "3"
+    else:
+        assert "last (changed, and this host has no record of how)" in machine(*RUN).err
+
+
 def test_step_gets_back_the_outputs_that_its_job_script_resets(machine):
     (machine.work / "train.py").write_text(BEST)
     (machine.work / "job.sh").write_text(f"rm -f best; echo header > rows; {PYTHON} train.py")
@@ -175,6 +197,15 @@ def test_script_returns_to_its_stale_savepoint_after_plain_attempts(machine, way
     else:
         machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
     assert log.read_text().split() == ["start", "0", "1", "2", "end"]
+
+
+def test_failed_script_offers_an_option_for_its_stale_savepoint(machine):
+    script = ONLY_A_LOG.replace("kill_if(True)", "autosave_cues.fail_if(True)")
+    (machine.work / "train.py").write_text(script)
+    failed = machine(*RUN, rc=1, env=machine.env | INTERVAL)
+    [option] = re.findall(r"To continue at the savepoint in any case, add (\S+)\.", failed.err)
+    machine(*RUN, option)
+    assert (machine.work / "log.txt").read_text().split() == ["start", "0", "1", "2", "end"]
 
 
 @pytest.mark.extended

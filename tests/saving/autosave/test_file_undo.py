@@ -219,6 +219,7 @@ def test_file_that_cannot_return_is_named_and_the_others_return(nb):
 def test_file_stays_under_its_new_name_if_the_old_one_cannot_return(nb):
     nb.run_until_killed(loop("if i == 4 and not os.path.exists('w/done/0'): os.rename('w/in/0', 'w/done/0')"))
     (nb.folder / "w/in/0").write_text("mine")
+    nb.run("%reitos continue --dry-run")
     notice = nb.shown(nb.run("%reitos continue --apply"))
     assert "w/in/0 (changed by something else)" in notice
     assert (words(nb, "in/0"), words(nb, "done/0")) == (["mine"], ["0"])
@@ -232,6 +233,14 @@ def test_static_program_is_named_and_the_other_files_return(nb):
     notice = nb.shown(nb.run("%reitos continue"))
     assert PARTIAL in notice and "maker changed after it" in notice and "Verified" not in notice
     assert words(nb, "rows") == list("01234567")
+
+
+def test_own_helper_is_not_named_although_it_cannot_be_observed(nb):
+    """After an upgrade of the C library, no program can be. An empty variable marks a trial's process."""
+    subprocess.run(["cc", "-static", "-x", "c", "-o", nb.folder / "helper", "-"],
+                   input=b"int main(void) { return 0; }", check=True)
+    nb.run_until_killed(loop("os.system('REITOS_WRITES= ./helper'); print(i, file=open('w/rows', 'a'))"))
+    assert "NOT" not in nb.shown(nb.run("%reitos continue"))
 
 
 def test_kept_copies_in_a_renamed_folder_are_no_obstacle(nb):

@@ -190,12 +190,50 @@ def test_floor_keeps_the_weights_and_the_steps(cli, name):  # noqa: F811
     kill_training(cli, PROGRAMS[name])
     second = cli(*RUN)
     [line] = [line for line in second.err.splitlines() if "Continuing" in line]
-    expected = "has started `env` again" if name == "learned parts" else "only what the run had learned"
+    expected = "has started `env` again" if name == "learned parts" else "only weights, optimizers"
     assert expected in line and "`model.handle` was not loaded" in line, second.err
     assert "Verified" not in second.err and "Differs" not in second.err
     assert ("running iteration is left out" in line) == (name == "missed validation")
     assert "pass over the data" not in line and "step 3\n" not in second.out
     assert results(second.out) == run_plainly(cli)
+
+
+def test_floor_does_not_write_the_saved_batch_into_other_samples(cli):  # noqa: F811
+    """The fresh loop over the parts of a batch holds samples that only the loader's data set has besides."""
+    kill_training(cli, """
+        class Sample:
+            def __init__(self, number):
+                self.number = number
+        class Loader:
+            multiprocessing_context = "fork"  # as in a DataLoader
+            def __init__(self):
+                self.dataset, self.handle = [Sample(number) for number in range(12)], handles.Handle()
+            def __iter__(self):
+                shift = 5 * os.path.exists("cue-kill")
+                for index in range(12):
+                    yield [self.dataset[(index + shift) % 12]]
+        model, loader = Model(), Loader()
+        for batch in loader:
+            parts = [batch]
+            for part in parts:
+                loss = model.step(part)
+        print("result", [sample.number for sample in loader.dataset], model.steps)
+        """)
+    second = cli(*RUN)
+    assert "order of samples" in second.err and results(second.out) == run_plainly(cli), second.err
+
+
+def test_line_names_no_deep_path_and_no_queue_of_events(cli):  # noqa: F811
+    kill_training(cli, """
+        import queue
+        model, events, batch = Model(), queue.Queue(), [[handles.Handle(), handles.Handle()]]
+        model._modules = {"encoder": handles.Handle()}
+        for count in range(12):
+            loss = model.step([batch, events])
+        """)
+    [line] = [line for line in cli(*RUN).err.splitlines() if "Continuing" in line]
+    assert "parts of `batch`" in line and "`model.encoder`" in line, line
+    assert "[" not in line and "order of samples" not in line, line
 
 
 EVALUATED = """
@@ -287,8 +325,12 @@ def test_floor_takes_edits_with_consent(cli, gap):  # noqa: F811
     for options in [], ["--apply"]:
         assert "Starting from the beginning" not in cli(*RUN, *options, rc=2).err
     script.write_text(text.replace("0, 1\n", "0, 2\n"))
+    cli(*RUN, rc=2)
+    if gap:  # only its load shows that the floor is needed, which has another plan
+        assert "lines that were not shown before" in cli(*RUN, "--apply", rc=2).err
     done = cli(*RUN, "--apply")
-    assert done.out.startswith("step 8\n") and "only what the run had learned" in done.err, done.err
+    assert done.out.startswith("step 8\n") and "only weights, optimizers" in done.err, done.err
+    assert "were loaded, as from a checkpoint. If they must be exact, start over." in done.err
     assert results(done.out) == [f"result 23 {7 + 16 * 20}"]
 
 

@@ -90,9 +90,11 @@ def test_what_only_later_cells_changed_is_kept(nb, ending):
     nb.stop("size = 1\nfor i in range(9):\n    x = i; state['step'] += 1\n"
             "    done.append((x, rate, size, state['scale'], os.environ.get('MODE'), random.random())); END",
             ending)
-    nb.run("rate = size = state['scale'] = 2; del spare, state['old']\nimport string\nanalysis = [done]")
-    nb.run("for i in range(50): x = random.random(), rng.random()\nos.environ['MODE'] = 'safe'\n"
+    nb.run("rate = size = state['scale'] = 2; del spare, state['old']\nimport string")
+    nb.run("analysis = [done]")
+    nb.run("for i in range(50): x = random.random(), rng.random()\n"
            "sys.path.append('/more'); os.mkdir('sub')")
+    nb.run("os.environ['MODE'] = 'safe'")
     shown = nb.go_on()
     assert nb.value("[row[:5] for row in done]") == str([(i, 1, 1, 1, None) for i in range(4)]
                                                         + [(i, 2, 2, 2, "safe") for i in range(4, 9)])
@@ -194,7 +196,7 @@ def test_a_rerun_that_fails_changes_nothing(nb):
         f"%reitos continue --rerun {count}", "error").text
     assert "no later cell [99]" in nb.run("%reitos continue --rerun 99", "error").text
     assert nb.value("len(done), rate") == "(7, 2)"
-    nb.go_on()
+    nb.accept("scratch-cell-changes-run")
     assert nb.value("done") == str([1] * 4 + [2] * 5)
 
 
@@ -237,7 +239,7 @@ def test_changes_survive_another_failure(nb, again):
         (nb.folder / "again").touch()
     assert nb.value("rate, analysis") == "(2, 'kept')"
     nb.run("config['b'] = config['a'] = 3")
-    nb.go_on()
+    nb.go_on("--apply")  # a cell has read `rate` since it was changed
     between = 3 * ("next" in again)
     assert nb.value("done, config['late'], analysis") == str(
         ([(1, 1, 1)] * 4 + [(2, 2, 1)] * between + [(2, 3, 3)] * (5 - between), 1, "kept"))
@@ -289,7 +291,8 @@ def test_partial_reset_of_a_library_is_kept_or_named(nb, later, read, used, is_n
 
 def test_changes_survive_a_crash_before_the_command(nb):
     nb.stop("for i in range(9):\n    done.append(rate); END")
-    nb.run("rate = 2; sys.setrecursionlimit(3333)")
+    nb.run("rate = 2")
+    nb.run("sys.setrecursionlimit(3333)")
     nb.run_until_killed("kill_if(True, 'other')")
     nb.go_on(nb.autosaves()[0]["version"])
     assert nb.value("done, sys.getrecursionlimit()") == str(([1] * 4 + [2] * 5, 3333))
@@ -389,7 +392,7 @@ def test_changes_that_cannot_be_saved_are_not_dropped(nb):
     nb.run("rate = 2")
     assert "--as-saved" in nb.run("%reitos continue", "error").text
     nb.run("%reitos on")
-    nb.go_on()
+    nb.accept("scratch-cell-changes-run")  # no version shows which cell has set it
     assert nb.value("done, connection.fileno() > 0, len(os.environ['HF_TOKEN'])") == str(
         ([1] * 4 + [2] * 5, True, 36))
 
@@ -504,8 +507,9 @@ def test_result_of_another_continued_cell_is_a_later_change(nb, order):
     (nb.folder / "fixed").touch()
     nb.run("rate = 2")
     nb.calm()
-    for version in sorted(each["version"] for each in nb.autosaves())[::order]:
-        nb.go_on(version)
+    first, second = sorted(each["version"] for each in nb.autosaves())[::order]
+    nb.go_on(first)
+    nb.go_on(f"{second} --apply" if order < 0 else second)  # a new cell has read `rate` since it was changed
     assert nb.value("done, other") == str(([1] * 4 + [2] * 5,) * 2)
 
 
@@ -637,3 +641,99 @@ def test_progress_that_is_stored_with_another_variable_is_no_later_change(nb, li
     nb.go_on("--apply" if later else "")
     assert nb.value("trainer.progress, done") == str(({"steps": 9}, [1] * 4 + [2] * 5))
     assert nb.value("trainer.label") == repr("second" if later else "first")
+
+
+@pytest.mark.parametrize("cells, name", [
+    (["rate = 5\nprint(done[:rate])"], "rate"),
+    (["rate = 5", "print(scaled(1))"], "rate"),
+    (["rate = 5; print(scaled(1))"], "rate"),
+    (["rate, _ = divmod(11, 2)"], "rate"),
+    (["table.sort(); print(table[0])"], "table"),
+    (["width = 5; print('-' * width)"], "width"),
+], ids=["reused", "used_later", "used_by_function", "computed", "in_place", "through_set_up"])
+def test_a_scratch_cell_does_not_change_the_run_unasked(nb, cells, name):
+    nb.run("table, width = [2, 1], 1\ndef scaled(x): return x * rate")
+    nb.run("area = width * width")
+    nb.stop("for i in range(9):\n    done.append(scaled(table[0] * area)); END")
+    for cell in cells:
+        nb.run(cell)
+    assert nb.doubts() == {name: "scratch-cell-changes-run"}
+    nb.run("%reitos continue", "error")
+    nb.go_on("--as-saved")
+    assert nb.value("done") == str([2] * 9)
+
+
+SETTINGS = """
+import decimal, shared_state
+def helper(): return 1
+def use_mode(): os.environ['MODE'] = '2'
+class Part:
+    def size(self): return 1
+def total(part):
+    return (helper() * part.size() * int(os.environ.get('MODE', 1)) * (shared_state._level or 1)
+            * 28 // decimal.getcontext().prec)
+"""
+SETTING_CHANGES = {
+    "helper": "def helper(): return 2",
+    "Part": "class Part:\n    def size(self): return 2",
+    "os.environ['MODE']": "use_mode()",
+    "the decimal context": "decimal.getcontext().prec = 14",
+    "library state shared_state._level": "shared_state.set_level(2)"}
+
+
+def stop_with_settings(nb):
+    nb.run(SETTINGS)
+    nb.run("part = Part()")
+    nb.stop("for i in range(9):\n    done.append(total(part)); END")
+
+
+@pytest.mark.parametrize("option, used", [("--as-saved", 1), ("--apply", 2)])
+@pytest.mark.parametrize("name", SETTING_CHANGES)
+def test_a_scratch_cell_does_not_change_code_or_options_unasked(nb, name, option, used):
+    stop_with_settings(nb)
+    nb.run(SETTING_CHANGES[name] + "\nprint(total(Part()))")
+    assert nb.doubts() == {name: "scratch-cell-changes-run"}
+    nb.go_on(option)
+    assert nb.value("done") == str([1] * 4 + [used] * 5)
+
+
+@pytest.mark.parametrize("change", [*SETTING_CHANGES.values(), "%env MODE=2"])
+def test_a_cell_that_only_sets_code_or_an_option_needs_no_answer(nb, change):
+    stop_with_settings(nb)
+    for cell in "print(total(part))", change, "import shared_state; print(sum(done))":
+        nb.run(cell)
+    nb.go_on()
+    assert nb.value("done") == str([1] * 4 + [2] * 5)
+
+
+@pytest.mark.parametrize("change", ["rate *= 2", "print(done)\nrate = 2"], ids=["alone", "beside_a_look"])
+def test_a_cell_that_only_sets_a_value_needs_no_answer(nb, change):
+    nb.stop("for i in range(9):\n    done.append(rate); END")
+    for cell in "print(rate)", change, "total = sum(done); print(total)":
+        nb.run(cell)
+    nb.go_on()
+    assert nb.value("done") == str([1] * 4 + [2] * 5)
+
+
+@pytest.mark.parametrize("kind", ["list", "numpy.array"])
+def test_a_split_that_a_later_cell_has_drawn_again_is_refused(nb, kind):
+    split = "mixed = random.Random({}).sample(rows, 20)\ntrain, test = KIND(mixed[:15]), KIND(mixed[15:])"
+    nb.run("import numpy\nrows, seen = [n / 2 for n in range(20)], set()")
+    nb.run(split.format(1).replace("KIND", kind))
+    nb.stop("for i in range(9):\n    seen.update(train); END")
+    nb.run(f"other = random.Random(2).sample(rows, 20)\ntrain, test = {kind}(other[:15]), {kind}(other[15:])")
+    assert "Samples would move" in nb.run("%reitos continue --apply", "error").text
+    nb.go_on("--as-saved")
+    assert nb.value("len(seen), seen.isdisjoint(test)") == "(15, True)"
+
+
+@pytest.mark.parametrize(("cell", "is_refused"), [
+    ("train, test = [n * n for n in rows[:30]], [n * n for n in rows[30:]]", True),
+    ("train, test = [n / 99 for n in train], [n / 99 for n in test]", False),
+], ids=["other_values", "rescaled"])
+def test_a_split_that_a_later_cell_has_made_untraceable_is_refused(nb, cell, is_refused):
+    nb.run("rows = [n + 0.5 for n in range(40)]\ntrain, test = rows[10:], rows[:10]")
+    nb.stop("for i in range(9):\n    done.append(train[0]); END")
+    nb.run(cell)
+    shown = nb.run("%reitos continue --apply", "error" if is_refused else "ok").text
+    assert ("nothing shows that the new samples" in shown) == is_refused

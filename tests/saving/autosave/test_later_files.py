@@ -109,6 +109,17 @@ def test_results_stay_protected_after_a_further_crash(nb, killed_at):
     assert len(holding(nb.folder, "other")) == 2
 
 
+def test_large_file_of_another_program_is_kept_before_an_update(nb):
+    nb.run(loop("assert i < 4 or word == 'other'", "write('array', mode='r+')"), "error")
+    with open(nb.folder / "array", "w") as file:
+        file.write("users")
+        file.truncate(70 * MIB)
+    nb.run("word = 'other'")
+    assert "later-file-kept" in codes(nb.run("%reitos continue --apply"))
+    [kept] = (nb.folder / ".after-savepoint").glob("array*")
+    assert kept.read_bytes().startswith(b"users")
+
+
 def test_cell_that_runs_again_keeps_the_files_of_its_unfinished_execution(nb):
     cell = loop("write(f'check{i}'); kill_if(i == 4)")
     nb.run_until_killed(cell)

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shutil
 
 import pytest
 from cli import PYTHON, code, text_of
@@ -204,3 +205,50 @@ def test_contradicting_options_run_nothing(machine):
     for options in ["--dry-run"], ["--resume", "--json"], ["--resume", "--apply", "--as-saved"]:
         machine("run", "train.py", *options, rc=2)
     assert not (machine.work / "rows").exists()
+
+
+NOT_SHOWN = "were not shown before"
+
+
+def test_apply_accepts_nothing_newer_than_the_plan_of_a_cell(nb):
+    nb.run(SETUP, cell_id="setup")
+    nb.run(LOOP, "error", cell_id="loop")
+    nb.run(SETUP.replace("64", "16"), cell_id="setup")
+    assert settings_in(dry_run(nb)) == [("loader.size", "64", "16")]
+    nb.run(SETUP.replace("64", "32"), cell_id="setup")
+    stop = nb.run("%reitos continue --apply", "error").reply["evalue"]
+    assert NOT_SHOWN in stop and "64 -> 32" in stop
+    assert APPLIED in nb.run("%reitos continue --apply").text
+
+
+@pytest.mark.parametrize("words", ["", pytest.param("changed-plan", marks=pytest.mark.extended)])
+def test_apply_does_not_accept_an_erased_output_that_no_plan_has_shown(machine, words):
+    machine(*RUN, rc=1)
+    (machine.work / "size.ini").write_text("32")
+    (machine.work / "rows").unlink()
+    machine.env["REITOS_CONTINUE"] = words
+    if not words:
+        stop = machine(*RUN, "--apply", rc=2).err
+        assert NOT_SHOWN in stop and "rows (erased)" in stop
+    assert APPLIED in machine(*RUN, "--apply").out
+
+
+def test_apply_accepts_nothing_newer_on_a_host_without_the_undo_log(machine):
+    machine(*RUN, rc=1)
+    machine.await_exit()
+    shutil.rmtree(machine.data / "undo")
+    (machine.work / "size.ini").write_text("16")
+    assert "64 -> 16" in machine(*RUN, rc=2).err
+    (machine.work / "size.ini").write_text("32")
+    assert NOT_SHOWN in machine(*RUN, "--apply", rc=2).err
+    assert APPLIED in machine(*RUN, "--apply").out
+
+
+def test_requeued_notebook_accepts_no_newer_edit(machine):
+    run = "run", "a.ipynb", "--resume", "--apply"
+    machine.notebook("a.ipynb", code(CUES), code(READING_SETUP), code(LOOP))
+    machine(*run, rc=1)
+    (machine.work / "size.ini").write_text("32")
+    assert "64 -> 32" in machine(*run, rc=2, env=machine.env | {"SLURM_RESTART_COUNT": "1"}).err
+    machine(*run)
+    assert APPLIED in text_of(machine.read("a.out.ipynb")["cells"][2])

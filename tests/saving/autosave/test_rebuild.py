@@ -17,6 +17,31 @@ PROGRAMS = {
             cues(count)
         print("result", total, model.w)
         """,
+    "registrations of the loop": """
+        import atexit, collections, contextlib, csv, logging, numpy
+        model, log = Model(), logging.getLogger("train")
+        log.addHandler(logging.FileHandler("first.log"))
+        atexit.register(print, "result of the set-up's handler")
+        words, files, table = collections.defaultdict(int), [], numpy.ones(3)
+        with contextlib.ExitStack() as stack:
+            stack.callback(print, "result of the set-up's callback")
+            for count in range(12):
+                if count == 2:
+                    atexit.register(lambda: print("result at the exit", model.w))
+                    log.addHandler(logging.FileHandler("second.log", "w"))
+                    logging.getLogger("late").addHandler(logging.FileHandler("third.log", "w"))
+                    csv.register_dialect("bars", delimiter="|")
+                    files.append(stack.enter_context(open("rows", "w")))
+                    words.default_factory, table.flags.writeable = None, False
+                log.warning("%s", model.step())
+                logging.getLogger("late").warning("%s", count)
+                for file in files:
+                    print(count, file=file)
+                cues(count)
+        print("result", [open(name).read() for name in ("first.log", "second.log", "third.log", "rows")])
+        print("result", words.default_factory, csv.get_dialect("bars").delimiter)
+        print("result", table.flags.writeable)
+        """,
     "while in a function": """
         def main():
             model, count, history = Model(), 0, []
@@ -62,6 +87,18 @@ PROGRAMS = {
         for fold in range(3):
             total += train(fold)
         print("result", total)
+        """,
+    "set-up inside a loop over zip()": """
+        import logging
+        def train(fold, start):
+            logging.basicConfig(filename=f"fold{fold}.log", format="%(message)s", level="INFO", force=True)
+            model = Model(fold)
+            for count in range(start, start + 4):
+                logging.info("%s", model.step())
+                cues(count)
+        for fold, start in zip([0, 1, 2], (0, 4, 8)):
+            train(fold, start)
+        print("result", [open(f"fold{fold}.log").readlines()[-4:] for fold in range(3)])
         """,
     "comprehension": """
         def train(model, start):
@@ -201,6 +238,35 @@ def test_program_with_a_gap_continues_exactly(cli, name):
     assert results(second.out) == run_plainly(cli)
 
 
+def test_redirected_descriptor_is_redirected_again(cli):
+    kill(cli, """
+        model, log, console = Model(), open("log", "w"), os.dup(1)
+        os.dup2(log.fileno(), 1)
+        for count in range(12):
+            model.step()
+            cues(count)
+        os.dup2(console, 1)
+        print("result", open("log").readlines())
+        """, WHOLE)
+    assert results(cli(*RUN).out) == run_plainly(cli)
+
+
+@pytest.mark.parametrize("setup, step", [
+    ("", "open(f'{count}.lock', 'x').close()"),
+    ("import pathlib", "pathlib.Path(f'{count}.lock').touch(exist_ok=False)"),
+    ("import subprocess", "child = subprocess.Popen(['true']); open(f'{count}.done', 'x').close(); "
+                          "child.kill(); child.wait(); del child"),
+    ("import logging.handlers\nlogging.root.addHandler("
+     "logging.handlers.RotatingFileHandler('log', maxBytes=60, backupCount=9))",
+     "logging.warning('step %d w %.4f', count, model.w[0])")], ids=["lock", "touch", "kill", "rotation"])
+def test_markers_and_rotated_logs_return_with_their_steps(cli, setup, step):
+    kill(cli, f"{setup}\nmodel = Model()\nfor count in range(12):\n    {step}\n    model.step()\n"
+              "    cues(count)\nprint('result', model.w)", WHOLE)
+    done = cli(*RUN)
+    assert "Verified" in done.err and "set-up ran again" not in done.err, done.err
+    assert results(done.out) == run_plainly(cli)
+
+
 def test_verdict_names_the_way_and_the_gap(cli):
     kill(cli, PROGRAMS["one loop"])
     [status] = run_status.read_all(cli.data)
@@ -295,6 +361,7 @@ def test_script_with_gaps_takes_edits_with_consent(cli):
     assert "ZeroDivisionError" not in cli(*RUN, rc=2).err  # the set-up has not run
     assert "ZeroDivisionError" in cli(*RUN, "--apply", rc=2).err
     script.write_text(text.replace("model.size = 3", "half = 2; model.size = 2 * half"))
+    cli(*RUN, rc=2)
     assert results(cli(*RUN, "--apply").out) == [f"result {[3] * 6 + [40] * 9} 15 True"]
 
 

@@ -31,6 +31,24 @@ def goes_on(name="stop"):
     time.sleep(0.02)
     return not os.path.exists(name)
 
+def count_trials():
+    """Returns how many rehearsals of this attempt have ended, are running or are due."""
+    rehearsals = service._active.rehearsals
+    rehearsals._not_before = 0
+    return (rehearsals._is_wanted() or rehearsals._running is not None) + rehearsals._count
+
+def until_saved(count):
+    """Returns an iterator that ends after this many savepoints of its loop."""
+    return iter(Savepoints(count), False)
+
+class Savepoints:
+    def __init__(self, count):
+        self.count, self.name = count + 1, None
+    def __call__(self):
+        name, self.name = self.name, service._active.execution.last_name
+        self.count -= name != self.name
+        return goes_on() and self.count > 0
+
 class Table(dict):
     def __init__(self, name):
         self.name = name
@@ -136,6 +154,20 @@ def test_a_new_kind_that_does_not_load_withdraws_the_offer_until_it_is_fixed(nb)
     assert nb.value("value.name") == "'a'"
 
 
+@pytest.mark.parametrize("is_killed, trials", [(True, "0"), (False, "1")])
+def test_only_a_continuation_in_a_new_kernel_stands_in_for_the_trial(nb, is_killed, trials):
+    nb.run("%env REITOS_PROTECTION_CHECKS=off")  # so the first attempt has none
+    stop = "kill_if(i == 2)" if is_killed else "assert i != 2 or os.path.exists('fixed')"
+    cell = f"for i in range(6): save_if(i in (1, 3), i); {stop}\ntrials = things.count_trials()"
+    if is_killed:
+        nb.run_until_killed(cell)
+    else:
+        nb.run(cell, "error")
+    (nb.folder / "fixed").touch()
+    nb.run("%reitos continue")
+    assert nb.value("trials") == trials
+
+
 def test_a_failed_continuation_is_not_offered_again(nb):
     nb.run("%env REITOS_PROTECTION_CHECKS=off")
     nb.run_until_killed("value = things.Table('a')\n"
@@ -204,6 +236,38 @@ def test_each_run_of_a_script_is_rehearsed(cli):
         [verdict], _ = rehearse(cli, f"value = {{}}\n{LOOP}")
         assert verdict["state"] == "checked"
     assert (cli.data / "run/scripts.log").read_text().count("rehearsal of version") == 2
+
+
+def test_a_new_class_of_the_standard_library_gets_no_second_trial(cli):
+    (cli.work / "train.py").write_text("""import fractions, things
+value = savepoints = things.until_saved(2)
+while things.goes_on() and not things.service._active.rehearsals._count:
+    id(value)
+value = fractions.Fraction(1, 3)
+for _ in savepoints:
+    id(value)
+print(things.count_trials())""")
+    assert cli("run", "--resume", "train.py").out == "1\n"
+
+
+@pytest.mark.parametrize("later, trials", [("None", 0), ("things.Loading('')", 1)])
+def test_a_continued_script_gets_a_trial_only_for_a_class_that_it_has_not_loaded(cli, later, trials):
+    (cli.work / "train.py").write_text(f"""import os, things
+class Model: pass
+value = Model()
+for _ in things.until_saved(2):
+    id(value)
+if not things.service._active.execution.continued_from:
+    things.service._active._queue.wait_until_durable(things.service._active._queue.seq, 120)
+    os.kill(os.getpid(), 9)
+value.part = {later}
+for _ in things.until_saved(2):
+    id(value)
+print(min(things.count_trials(), 1))""")
+    killed = cli.start("run", "--resume", "train.py")
+    killed.communicate(timeout=scaled(120))
+    result = cli("run", "--resume", "train.py")
+    assert "Continuing" in result.err and result.out == f"{trials}\n"
 
 
 @pytest.mark.parametrize("code", [

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from live_notebook import Notebook
 from long_cells import LongCellNotebook, start_daemon
-from waiting import scaled, wait_until
+from waiting import code_setting_timers, scaled, wait_until
 
 SLOW_MODEL = """import os, time
 class Model:
@@ -75,5 +75,41 @@ except KeyboardInterrupt:
         assert "Run `%reitos continue` to resume" in nb.shown(nb.run("pass"))
         assert "Files returned to the savepoint: blocked." in nb.shown(nb.run("%reitos continue"))
         assert nb.text("print(done)") == str([*range(9)])
+    finally:
+        d.close()
+
+
+TRAINING = """\
+for step in range(20):
+    weight += 0.5 * step + HIDDEN
+    with open('log', 'a') as log:
+        log.write(f'{step} ')
+    hold_if(step == 3)
+"""
+IN_CLUSTER = """\
+from reitos.kernel import current
+current.keeper.files.on_welcome({'cluster': True})
+"""
+
+
+@pytest.mark.parametrize(("signals_all", "setup", "hidden", "steps", "result"), [
+    (False, "", "0", 12, "Verified: 8 repeated steps match."),
+    (True, "", "ctypes.CDLL(None).lrand48()", 12, "Differs from the first attempt"),
+    (False, IN_CLUSTER, "0", 4, "Not verified: no steps were repeated, so there was nothing to compare."),
+], ids=["server", "job", "cluster"])
+def test_cell_takes_further_steps_when_its_server_stops(signals_all, setup, hidden, steps, result):
+    d = start_daemon({"REITOS_STOP_TIMEOUT": "600"}, spares=0, preload="json")
+    try:
+        nb = LongCellNotebook(d, "stopped")
+        nb.run("import ctypes; weight = 0.0\n" + setup + code_setting_timers(further_steps_s=600))
+        nb.run_until_held(TRAINING.replace("HIDDEN", hidden))
+        for pid in d.processes() if signals_all else [d.process.pid]:
+            os.kill(pid, signal.SIGTERM)
+        assert d.process.wait(scaled(300)) == 0
+        log = nb.folder / "log"
+        assert log.read_text().split() == list(map(str, range(steps)))
+        nb = Notebook(d.start(), "stopped/a.ipynb", create=False)
+        assert result in nb.shown(nb.run("%reitos continue"))
+        assert log.read_text().split() == list(map(str, range(20)))
     finally:
         d.close()

@@ -78,13 +78,20 @@ LOOPS = {
 def test_unchanged_loop_is_verified(cli, name):
     result = kill_and_continue(cli, program(loop=LOOPS[name]))
     assert result == {"state": "verified", "code": "witness-verified", "steps": 5, "stopped": False,
-                      "text": "Verified: the 5 repeated steps match."}
+                      "text": "Verified: 5 repeated steps match."}
 
 
 def test_loop_is_followed_into_the_next_call(cli):
     source = (f"{SETUP}def train(start):\n    for step, x in enumerate(batches(6), start):\n"
               f"{textwrap.indent(STEP + CUES, ' ' * 8)}for epoch in range(3):\n    train(6 * epoch)\n")
-    assert kill_and_continue(cli, source)["text"] == "Verified: the 5 repeated steps match."
+    assert kill_and_continue(cli, source)["text"] == "Verified: 5 repeated steps match."
+
+
+def test_count_names_its_loop_if_that_is_within_a_step(cli):
+    source = program(f"for k in range(4):\n    score = loss + k\n{textwrap.indent(CUES, '    ')}", cues="")
+    line = source.splitlines().index("    for k in range(4):") + 1
+    text = kill_and_continue(cli, source)["text"]
+    assert text.endswith(f"steps match (counting iterations of the loop on line {line} in train.py)."), text
 
 
 VOLATILE = """\
@@ -260,6 +267,53 @@ def test_changed_variable_excuses_only_what_it_can_cause(cli, use, code):
     assert continue_run(cli, "--apply")["code"] == code
 
 
+EDITED = SETUP + """\
+def report():
+    print('reported')
+def evaluate():
+    return 'evaluated'
+def train(start):
+    for step, x in enumerate(batches(7), start):
+""" + textwrap.indent(STEP + "layer.w += 1e-3 * is_continued()\n" + CUES, " " * 8) + """\
+    print('trained')
+def main():
+    for epoch in range(2):
+        train(7 * epoch)
+        evaluate()
+    print('finished')
+    report()
+main()
+print('done')
+"""
+EDITS = {
+    "after the call": ("'done'", "'end'", "witness-differs"),
+    "after the loop": ("'finished'", "'end'", "witness-differs"),
+    "function after the loop": ("'reported'", "'end'", "witness-differs"),
+    "function in the loop": ("'evaluated'", "'end'", "witness-changed"),
+    "after the inner loop": ("'trained'", "'end'", "witness-changed"),
+    "import": ("def report", "import this\ndef report", "witness-changed"),
+}
+
+
+@pytest.mark.parametrize("name", EDITS)
+def test_edit_excuses_a_difference_only_if_it_may_have_run(cli, name):
+    old, new, code = EDITS[name]
+    (cli.work / "train.py").write_text(EDITED)
+    cli(*RUN, rc=-signal.SIGKILL)
+    (cli.work / "train.py").write_text(EDITED.replace(old, new))
+    assert continue_run(cli, "--apply")["code"] == code
+
+
+def test_edit_after_the_loop_excuses_the_steps_of_a_later_loop(cli):
+    later = ("rate = 1.0\nfor turn in range(10 ** 6):\n    layer.w += rate\n    time.sleep(0.001)\n"
+             "    kill_once_witnessed(turn > 3)\n    if is_compared(): break\n")
+    source = program(cues="save_if(step == 3)\n") + later
+    (cli.work / "train.py").write_text(source)
+    cli(*RUN, rc=-signal.SIGKILL)
+    (cli.work / "train.py").write_text(source.replace("rate = 1.0", "rate = 2.0"))
+    assert continue_run(cli, "--apply")["code"] == "witness-changed"
+
+
 @pytest.mark.parametrize(("sampling", "start"), [
     ("random.random() + (is_continued() and step == 7 and random.random())", "Close: the first 3 "),
     ("x = x + (is_continued() and step == 7)", "Not verified: floats differ by rounding")])
@@ -356,9 +410,16 @@ def test_exception_for_a_blocked_thread_does_not_hang_a_traced_loop(cli):
     assert kill_and_continue(cli, source)["state"] == "verified"
 
 
+def test_tracing_may_stop_between_an_event_and_its_callback(cli):
+    """A pending call can run at the callback's first instruction. Its error would end a healthy run."""
+    (cli.work / "train.py").write_text("import sys\nfrom reitos.autosave.frames.watcher import Watcher\n"
+                                       "Watcher(print, print).on_offset(sys._getframe())\nprint('done')")
+    assert cli(*RUN).out == "done\n"
+
+
 def test_rounding_is_close(cli):
     result = kill_and_continue(cli, program("if is_continued(): layer.w = np.nextafter(layer.w, 9)"))
-    assert result["text"] == "Close: the 5 repeated steps match, except for rounding, as in `layer.w`."
+    assert result["text"] == "Close: 5 repeated steps match, except for rounding, as in `layer.w`."
 
 
 def test_fault_that_follows_rounding_differs(cli):
@@ -380,6 +441,42 @@ def test_late_steps_are_compared(cli, loop, state):
     cues = "save_if(step == 3)\nkill_once_witnessed(step >= 30)\nif is_compared(): break\n"
     result = kill_and_continue(cli, program(extra, loop, cues=cues))
     assert result["state"] == state and result["steps"] > 26
+
+
+EPOCHS = """\
+import os, sys, time, torch
+from autosave_cues import is_compared, kill_once_witnessed, save_if
+weight = torch.nn.Parameter(torch.zeros(4))
+optimizer = torch.optim.SGD([weight], lr=0.001)
+def train(epoch):
+    for batch in range(50):
+        step = 50 * epoch + batch
+        optimizer.zero_grad()
+        fault = 0.05 * (os.path.exists("cue-kill") and step >= FAULT_FROM)  # too small to stop the run
+        loss = (weight - 1 - fault).square().sum()
+        loss.backward()
+        optimizer.step()
+        time.sleep(0.002)
+        if os.path.exists("cue-kill") and step > 3 and not is_compared() and sys.gettrace() is None:
+            print("untraced")
+        save_if(step == 3)
+        kill_once_witnessed(step >= 300)
+for epoch in range(10 ** 9):
+    train(epoch)
+    if os.path.exists("cue-kill") and is_compared():
+        break
+"""
+
+
+@pytest.mark.parametrize(("fault_from", "state"), [
+    (299, "differs"), pytest.param(10 ** 9, "verified", marks=pytest.mark.extended)])
+def test_steps_between_the_compared_ones_are_not_traced(cli, fault_from, state):
+    cli.env["REITOS_PYTHON"] = str(ML_PYTHON)
+    (cli.work / "train.py").write_text(EPOCHS.replace("FAULT_FROM", str(fault_from)))
+    cli(*RUN, rc=-signal.SIGKILL)
+    assert "untraced" in cli(*RUN).out
+    [status] = run_status.read_all(cli.data)
+    assert status["verification"]["state"] == state and status["verification"]["steps"] > 295
 
 
 def test_count_that_depends_on_the_clock_is_no_position(cli):
@@ -469,7 +566,7 @@ def test_cell_is_verified(server, magic):
     notebook.run_until_killed(magic + program().removeprefix(SETUP))
     assert witness_notices(notebook.run("%reitos continue")) == ["witness-verified"]
     assert notebook.value("__import__('sys').gettrace()") == "None"
-    assert "has continued. Verified: the 5 repeated steps match." in notebook.run("%reitos status").text
+    assert "has continued. Verified: 5 repeated steps match." in notebook.run("%reitos status").text
     status = notebook.server.api("GET", f"reitos/api/kernels/{notebook.kid}/status", expect=200).json()
     assert status["report"]["verification"]["state"] == "verified"
     notebook.close()

@@ -95,6 +95,15 @@ def test_a_store_that_cannot_be_opened(daemon_factory, cli):
     assert "has format 999" in cli("kernelspec", "protect", rc=1).err
 
 
+def test_a_script_does_not_start_if_a_pack_cannot_be_opened(cli):
+    pack = cli.data / "store/packs/0000000001.pack"
+    pack.parent.mkdir(parents=True)
+    pack.symlink_to(pack)
+    (cli.work / "train.py").write_text("print('started')")
+    result = cli("run", "train.py", "--resume", rc=2)
+    assert str(pack) in result.err and not result.out
+
+
 @pytest.mark.parametrize("call", CAUSES)
 def test_a_script_is_warned_before_it_starts(cli, call):
     (cli.work / "train.py").write_text("import sys; print('started', file=sys.stderr)")

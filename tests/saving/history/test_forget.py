@@ -98,7 +98,7 @@ def test_name_is_gone_from_disk(nb):
     assert not found(nb.d.data, SMALL)  # nor saved again
     assert nb.text("print(len(key))") == str(len(SMALL) + 1)
     said = cli(nb, "forget", "text", nb.name)
-    assert "Erased text from" in said
+    assert "Erased text from" in said and "Copies may remain in" in said
     nb.run("%reitos checkout 2")
     assert nb.text("print(a, 'text' in globals())") == "[1, 2] False"  # key is not saved, and so stays
     nb.run("%reitos checkout 5")

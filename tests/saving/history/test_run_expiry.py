@@ -58,11 +58,24 @@ def test_finished_run_keeps_only_its_last_version_after_a_day(cli, kind):
     run_to_exit(cli, COMMANDS[kind], -signal.SIGKILL)
     assert bytes_in(cli.data / "store") > 4 * STATE_BYTES
     run_to_exit(cli, COMMANDS[kind], 0)
-    assert [history["versions"] for history in cli.json("store", "du")["histories"]] == [6]
+    assert [history["versions"] for history in cli.json("store", "du")["histories"]] == [7]
     collect_a_day_later(cli)
     assert [history["versions"] for history in cli.json("store", "du")["histories"]] == [1]
     assert bytes_in(cli.data / "store") < STATE_BYTES
     assert not list(cli.data.glob("undo/*"))
+
+
+def test_large_store_is_pruned_only_by_a_run_that_saves(cli):
+    (cli.work / "other.py").write_text("")
+    run_to_exit(cli, ["other.py", "--resume"], 0)
+    garbage = cli.data / "store/packs/0000000001.pack"
+    with garbage.open("xb") as pack:
+        pack.truncate(512 << 20)
+    run_to_exit(cli, ["other.py", "--resume"], 0)
+    assert garbage.exists()
+    run_to_exit(cli, COMMANDS["script"], -signal.SIGKILL)
+    assert not garbage.exists()
+    assert bytes_in(cli.data / "store") > 4 * STATE_BYTES
 
 
 def test_finished_run_has_only_its_last_version_in_the_mirror_after_a_day(cli):

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import sqlite3
 from pathlib import Path
 
@@ -11,9 +12,11 @@ import small_disk
 from cli import Cli, code
 from clock import Clock
 from live_notebook import Notebook
+from long_cells import CUES, install_cues
 from mirrored_home import MIB, Home, Opened, attempt, flush, save, size, wait_for_notice
+from variations import quick_and_extended
 from version_history import collect_garbage, log_of
-from waiting import wait_until
+from waiting import DEADLINE, wait_until
 
 small_home = small_disk.small_home  # a fixture
 DAY = 86400
@@ -322,8 +325,62 @@ def test_copy_to_the_mirror_waits_for_the_warning(tmp_path, daemon_factory):
     wait_until(lambda: attempt(d)["reason"] is None, "the copy")
 
 
-def test_caches_and_saved_state_share_the_budget(daemon_factory):
-    d = daemon_factory(space_budget=8, spares=0, start=False)
+@pytest.fixture
+def scripts(tmp_path):
+    with contextlib.closing(Cli()) as cli:
+        cli.env.update(PYTHONPATH=install_cues(tmp_path), REITOS_STATE_AUTOSAVE="1000000")
+        yield cli
+
+
+def leave_unfinished_run(cli, mib):
+    (cli.work / "train.py").write_text(f"{CUES}\n{blob(mib)}\nfor step in range(3):\n"
+                                       "    save_if(step == 0)\n    kill_if(step == 1)\n")
+    cli("run", "train.py", "--resume", rc=-signal.SIGKILL)
+    wait_until(lambda: not cli.processes(), "the store's process to exit")
+
+
+def stored_names(nb):
+    rows = nb.server.api("GET", "reitos/api/store/histories").json()["histories"]
+    return {Path(row["path"]).stem for row in rows if row["versions"]}
+
+
+@pytest.mark.parametrize("days", quick_and_extended([0, 8], [0]))
+def test_recent_unfinished_run_makes_no_way_for_a_cells_variables(tmp_path, daemon_factory, scripts, days):
+    clock = Clock(tmp_path)
+    d = daemon_factory(space_budget=8, spares=0, env=clock.env, start=False)
+    scripts.env["REITOS_DATA"] = d.data
+    leave_unfinished_run(scripts, 5)
+    closed(d.start(), "other", blob(4))
+    clock.later(days * DAY)
+    nb = Notebook(d)
+    nb.run(blob(5))
+
+    def status_after_a_cell():
+        nb.run("z = os.urandom(8)")
+        return nb.calm()
+
+    wait_until(lambda: "x is not saved" not in status_after_a_cell(), "the save")
+    assert stored_names(nb) & {"train", "other"} == {"other" if days else "train"}
+
+
+@pytest.mark.extended
+def test_unfinished_run_makes_way_for_another_runs_savepoint(scripts):
+    scripts.env["REITOS_SPACE_BUDGET"] = "8"
+    leave_unfinished_run(scripts, 7)
+    (scripts.work / "next.py").write_text(f"{blob(7)}\nimport time\nwhile not os.path.exists('stop'):\n"
+                                          "    time.sleep(0.01)\n")
+    scripts.env["REITOS_STATE_AUTOSAVE"] = "0.2"
+    run = scripts.start("run", "next.py", "--resume")
+    try:
+        wait_until(lambda: "train.py" not in scripts("store", "du").out, "the removal", interval=1)
+    finally:
+        (scripts.work / "stop").touch()
+        print(run.communicate(timeout=DEADLINE)[1])
+
+
+def test_caches_take_budget_but_displace_no_latest_state(tmp_path, daemon_factory):
+    clock = Clock(tmp_path)
+    d = daemon_factory(space_budget=8, spares=0, env=clock.env, start=False)
     with contextlib.closing(Cli()) as cli:
         cli.env.update(REITOS_DATA=d.data, REITOS_SPACE_BUDGET="8")
         for seed, fits in enumerate([True, False]):
@@ -331,6 +388,13 @@ def test_caches_and_saved_state_share_the_budget(daemon_factory):
             done = cli("repeat", cli.notebook(f"{seed}.ipynb", code(source)), "out.ipynb")
             assert ("do not fit --space-budget" not in done.out + done.err) == fits
     assert 4 * MIB < size(Path(d.data, "repeat")) < 6 * MIB
-    nb = Notebook(d.start())
-    nb.run(blob(10))
-    assert "x is not saved" in nb.calm()
+    closed(d.start(), "old", blob(3))
+    closed(d, "new", blob(3))
+    nb = Notebook(d)
+    wait_for_notice(nb, "/old.ipynb")
+    nb.run(blob(4))
+    assert "x is not saved" not in nb.calm()
+    save(nb, "del x")
+    clock.later(DAY)
+    collect_garbage(nb)
+    assert stored_names(nb) >= {"old", "new"}

@@ -51,6 +51,7 @@ def test_sleeps_and_comes_back(daemon_factory):
     said = slept.shown(r)
     assert said.startswith("Idle for ") and " variables." in said
     assert "Not restored" not in said and "not saved" not in said
+    assert "very large or deep containers" in said
     assert r.reply["execution_count"] == 3
     assert [m["content"]["execution_state"] for m in r.of("status")] == ["busy", "idle"]
     assert "Idle for" not in slept.shown(slept.run("1"))

@@ -111,6 +111,16 @@ if os.environ.get("JAX_PLATFORMS") == "cpu":  # in the trial
     if {runs_programs}:
         os.system("bash -c 'echo x >/dev/tcp/127.0.0.1/{port}'")
 """
+NATIVE_WRITES = """
+import ctypes, os
+if os.environ.get("JAX_PLATFORMS") == "cpu":  # in the trial
+    libc = ctypes.CDLL(None)
+    libc.creat({kept!r}, 0o600)
+    libc.creat({kept!r} + b".new", 0o600)
+    libc.rename({kept!r}, {kept!r} + b".old")
+    libc.unlink({kept!r})
+    assert libc.creat(os.environb[b"TMPDIR"] + b"/own", 0o600) >= 0
+"""
 
 
 @pytest.mark.parametrize("version", each_version(0))
@@ -125,6 +135,18 @@ def test_native_code_of_a_trial_changes_nothing_on_simulated_landlock(daemon_fac
         nb.run("import native")
         nb.sleeps()
         assert select.select([server], [], [], 0)[0] == []
+    assert kept.read_text() == "kept"
+
+
+def test_native_code_of_a_trial_changes_no_file_without_landlock_and_namespaces(daemon_factory, tmp_path):
+    kept = tmp_path / "kept"
+    kept.write_text("kept")
+    (tmp_path / "native.py").write_text(NATIVE_WRITES.format(kept=bytes(kept)))
+    env = {"PYTHONPATH": str(tmp_path), **simulate(0, "namespaces")}
+    nb = Sleeper(daemon_factory(python=str(VENV / "bin/python"), sleep_after=1, env=env), "a.ipynb")
+    nb.run("import native")
+    nb.sleeps()
+    assert list(tmp_path.glob("kept*")) == [kept]
     assert kept.read_text() == "kept"
 
 

@@ -135,7 +135,7 @@ def test_table_of_runs_says_how_to_get_the_files(rent):
     (row,) = json.loads(machine("runs", "--json").out)["runs"]
     assert (row["state"], row["last_line"]) == ("finished", None)  # the savepoint's line was not the last
     for action, *rest in ["show"], ["continue"], ["export", "step", "step.pkl"]:
-        done = machine("runs", action, "train.py", *rest, rc=0 if action == "show" else 2)
+        done = machine("runs", action, "train.py", *rest, rc=2 if action == "continue" else 0)
         assert "To restore the output files" in done.err
 
 
@@ -199,10 +199,98 @@ def test_files_return_without_the_data_and_beside_the_users_own(rent):
 @pytest.mark.extended
 def test_an_incomplete_result_is_no_success(rent):
     machine = rent(TRAIN + "open('large', 'w').truncate(2 << 30)")
-    assert has_notice(machine(*RUN).err, "files-not-mirrored")
+    assert has_notice(machine(*RUN, rc=3).err, "result-not-mirrored")
     replace(machine)
     assert has_notice(machine(*RUN, rc=2).err, "result-in-doubt")
-    assert machine(*RUN).out == "trained\n"
+    assert machine(*RUN, rc=3).out == "trained\n"
+
+
+TOO_LARGE = "with open('large', 'w') as file: file.truncate(2 << 30)\n"
+
+
+def test_a_script_whose_file_stays_behind_fails_after_its_finalizers(rent):
+    machine = rent(TOO_LARGE + "class Last:\n    def __del__(self): print('finalized')\nlast = Last()")
+    done = machine(*RUN, rc=3)
+    assert done.out == "finalized\n" and has_notice(done.err, "result-not-mirrored"), done.err
+    machine(*RUN, env=machine.env | {"REITOS_MIRROR_FILES": "off"})
+
+
+def test_a_command_whose_file_stays_behind_fails_after_its_last_step(rent):
+    done = rent(TOO_LARGE)("run", "--resume", "--", "sh", "-c", f"{PYTHON} train.py && echo uploaded", rc=3)
+    assert done.out == "uploaded\n" and has_notice(done.err, "result-not-mirrored"), done.err
+
+
+def test_a_notebook_whose_file_stays_behind_fails(rent):
+    machine = rent("")
+    machine.notebook("train.ipynb", code(TOO_LARGE))
+    command = "run", "train.ipynb", "--resume"
+    for _ in range(2):
+        said = machine(*command, rc=3).err
+        assert has_notice(said, "result-not-mirrored") and "Cannot exchange" not in said, said
+    (machine.work / "large").write_text("smaller")
+    machine(*command)
+    assert not list(machine.work.glob("*.unsent"))
+    replace(machine)
+    machine.notebook("train.ipynb", code(TOO_LARGE))
+    assert has_notice(machine(*command).err, "result-returned")
+    assert (machine.work / "large").read_text() == "smaller"
+
+
+def test_no_output_stays_behind_without_a_message(rent):
+    """The helper of W&B writes its file without being observed, as this test does."""
+    machine = rent("""import os
+print("predictions")
+for path in "report.ipynb", "wandb/offline-run-1/files/config.yaml", "~/.cache/own/model", "~/.own/weights":
+    path = os.path.abspath(os.path.expanduser(path))
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    with open(path, "w") as file:
+        file.write("result")
+os.utime("wandb/offline-run-1")
+""")
+    (machine.work / "wandb/offline-run-1").mkdir(parents=True)
+    put(machine, {"wandb/offline-run-1/run-1.wandb": "rows"})
+    with open(machine.work / "out.csv", "w") as output:
+        said = machine(*RUN, stdout=output).err
+    assert has_notice(said, "files-not-mirrored") and "own/model" in said and ".own/weights" in said, said
+    files = tree(machine.work)
+    replace(machine)
+    assert has_notice(machine(*RUN).err, "result-returned")
+    assert tree(machine.work) == files and files["out.csv"] == b"predictions\n"
+
+
+def test_the_log_folders_of_libraries_are_named(rent):
+    said = rent("""import os
+for folder in "catboost_info/learn", "wandb/run-1-online/files":
+    os.makedirs(folder)
+    with open(f"{folder}/rows", "w") as file:
+        file.write("result")
+""")(*RUN).err
+    assert has_notice(said, "files-not-mirrored"), said
+    assert "catboost_info (" in said and "wandb/run-1-online (" in said, said
+
+
+@pytest.mark.parametrize(("log", "command"), [
+    ("slurm-7.out", RUN), ("steps.log", ("run", "--resume", "--", "sh", "job.sh"))], ids=["Slurm", "steps"])
+def test_a_console_log_that_stays_behind_is_named(rent, log, command):
+    machine = rent("print('score', flush=True)")
+    put(machine, {"job.sh": f"{PYTHON} train.py one\n{PYTHON} train.py two\n"})
+    with open(machine.work / log, "w") as output:
+        said = machine(*command, stdout=output).err
+    assert has_notice(said, "files-not-mirrored") and log in said, said
+
+
+def test_the_log_of_a_pipe_is_named(rent):
+    machine = rent("import os\nprint('score', flush=True)\nwhile not os.path.exists('log') "
+                   "or not os.path.getsize('log'): pass")
+    said = machine("run", "--resume", "--", "sh", "-c", f"{PYTHON} train.py | tee log").err
+    assert has_notice(said, "files-not-mirrored") and "log (" in said, said
+
+
+def test_a_withheld_credential_or_temporary_file_is_no_failure(rent, tmp_path):
+    (tmp_path / "scratch").mkdir()
+    script = f"import os\nopen('.env', 'w').close()\nos.chdir(os.environ['TMPDIR'])\n{TOO_LARGE}"
+    said = rent(script, TMPDIR=str(tmp_path / "scratch"))(*RUN).err
+    assert has_notice(said, "files-not-mirrored") and ".env" in said and "large" in said, said
 
 
 def test_finished_steps_stay_skipped_on_the_new_machine(rent):
@@ -296,7 +384,7 @@ def test_a_slow_copy_shows_progress_and_outlasts_sigterm(rent, link):
 def test_a_failing_mirror_is_reported_at_the_end(rent, link):
     proxy, env = link
     proxy.rule = lambda request: refusal(403, "AccessDenied") if ".pack" in request.target else None
-    assert has_notice(rent(TRAIN, **env)(*RUN).err, "result-not-mirrored")
+    assert has_notice(rent(TRAIN, **env)(*RUN, rc=3).err, "result-not-mirrored")
 
 
 @pytest.mark.extended

@@ -182,7 +182,6 @@ def lose_while_running(machine, command, ranks=1):
     await_witnesses(machine.image / "shared", ranks)
     machine.replace()
     job.communicate(timeout=DEADLINE)
-    (machine.work / "cue-save").touch()
 
 
 @pytest.fixture
@@ -194,7 +193,7 @@ def machine(tmp_path):
 
 
 def test_a_script_is_verified_on_another_machine(machine):
-    assert "reitos: Verified: the " in machine(*RUN).err
+    assert "reitos: Verified: " in machine(*RUN).err
     machine.await_exit()
     assert stored(machine.data) == {}
     row, = machine.json("runs")["runs"]
@@ -236,11 +235,10 @@ def test_a_guest_kernel_is_verified_on_another_machine(tmp_path):
         kernel.client.execute(TRAIN)
         await_witnesses(tmp_path / "shared")
         machine.replace()
-        (machine.work / "cue-save").touch()
         kernel = machine.start()
         kernel.run(LOAD)
-        assert "Verified: the " in kernel.run("%reitos continue")
-        assert "has continued. Verified: the " in kernel.run("%reitos status")
+        assert "Verified: " in kernel.run("%reitos continue")
+        assert "has continued. Verified: " in kernel.run("%reitos status")
 
 
 @pytest.mark.extended
@@ -251,6 +249,6 @@ def test_ranks_are_verified_on_another_machine(tmp_path):
                                GLOO_SOCKET_IFNAME="lo", REITOS_PYTHON=str(ML_PYTHON))) as machine:
         shutil.copy(REPO / "tests/lib/rank_cues.py", machine.env["PYTHONPATH"])
         lose_while_running(machine, command, ranks=2)
-        assert "Verified: the " in machine(*command, timeout=scaled(300)).err
+        assert "Verified: " in machine(*command, timeout=scaled(300)).err
         row, = machine.json("runs")["runs"]
         assert (row["ranks"], row["verification"]["state"]) == (2, "verified")

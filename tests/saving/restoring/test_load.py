@@ -129,6 +129,44 @@ fails("nothing.py", "model")
     assert trained.log() == log
 
 
+LARGE = """import helper
+unread, table, helper.bias = bytes(range(256)) * (1 << 15), bytearray(b"t") * (2 << 20), 100
+holder = {"table": table}
+class Reader:
+    def read(self): return len(holder["table"]) + helper.bias
+    def __del__(self, say=print): say("finalized")
+reader, rate = Reader(), 0.5
+reader.tool = helper.Tool()
+"""
+COUNT_COPIES = """import os, reitos.loading
+run_command = reitos.loading._run_command
+def count(verb, *arguments, **options):
+    result = run_command(verb, *arguments, **options)
+    if verb == "export":
+        print(os.fstat(options["output"].fileno()).st_size >> 20, "MiB")
+    return result
+reitos.loading._run_command = count
+"""
+
+
+def test_large_variables_are_copied_only_if_they_are_needed(daemon):
+    with closing(LongCellNotebook(daemon, "large")) as notebook:
+        Path(notebook.folder, "helper.py").write_text("bias = 0\nclass Tool: pass\n")
+        notebook.run(LARGE)
+        notebook.calm(compared=False)
+        lines = run_python(COUNT_COPIES + """
+print(reitos.load("a.ipynb", "rate"))
+print(len(reitos.load("a.ipynb", "holder")["table"]))
+reader = reitos.load("a.ipynb", "reader")
+import gc
+gc.collect()
+print(reader.read(), flush=True)
+os._exit(0)
+""", notebook.folder, daemon.data)
+    # The reader's code reads a variable that the first copy lacks.
+    assert lines == ["0 MiB", "0.5", "2 MiB", str(2 << 20), "0 MiB", "10 MiB", str((2 << 20) + 100)]
+
+
 def test_a_restored_variable_keeps_the_globals_of_its_notebook(daemon, trained):
     with closing(LongCellNotebook(daemon, "other")) as other:
         pid = int(other.text("import os, reitos; SCALE = 10; print(os.getpid())"))

@@ -98,6 +98,14 @@ def test_changed_input_is_named_and_not_advised(nb, tmp_path, code):
     assert f"changed since: {tmp_path}/work/models/net_3.bin" in nb.text("%reitos recompute g")
 
 
+def test_cell_with_more_inputs_than_are_recorded_is_not_called_harmless(nb, tmp_path):
+    for number in range(201):
+        (tmp_path / f"work/models/{number}.txt").write_text("old")
+    nb.run(f"g = {LOST}\nfor n in range(201): open(f'models/{{n}}.txt').close()")
+    nb.settle(2)
+    assert "files that were not recorded" in nb.text("%reitos recompute g")
+
+
 def test_related_variables_are_rebuilt_together(nb):
     crash_after(nb, f"g = {LOST}", "view = (i for i in g for _ in range(1))", "next(view)")
     assert "`%reitos recompute g view`" in nb.shown(nb.run("pass"))

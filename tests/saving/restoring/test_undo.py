@@ -156,3 +156,33 @@ def test_undo_names_a_database_that_keeps_its_rows(daemon):
     said = nb.text("%reitos undo")
     assert "Reverted variables: n." in said and re.search(r"Not reverted: con\..* stays in .*rows\.db", said)
     assert nb.text("print(con.execute('SELECT x FROM t').fetchall(), n)") == "[(1,)] 0"
+
+
+TRAINING = """class Net:
+    def __init__(self): self.weights = [0]
+    def parameters(self): return [self.weights]
+class Optimizer:
+    def __init__(self, weights): self.weights = weights
+    def step(self):
+        for weights in self.weights: weights[0] += 1
+class Scheduler:
+    def __init__(self, optimizer): self.optimizer = optimizer
+model, head, teacher = Net(), Net(), Net()
+optimizer = Optimizer(model.parameters() + head.parameters())
+scheduler = Scheduler(optimizer)
+everything = [model, teacher, scheduler]"""
+
+
+def test_a_model_is_not_restored_apart_from_its_optimizer(daemon):
+    nb = Notebook(daemon, "optimizer.ipynb")
+    nb.run(TRAINING)
+    nb.run("optimizer.step()")
+    assert "`%reitos restore 1 model optimizer scheduler`" in refusal(nb, "%reitos restore 1 model")
+    assert "without head." in refusal(nb, "%reitos restore 1 model optimizer scheduler")
+    assert "without head, model, scheduler." in refusal(nb, "%reitos restore 1 optimizer")
+    assert nb.text("optimizer.step(); print(model.weights, head.weights)") == "[2] [2]"
+    nb.run("%reitos restore 1 teacher")
+    nb.run("%reitos restore 1 model optimizer scheduler head")
+    assert nb.text("scheduler.optimizer.step(); print(model.weights, head.weights)") == "[1] [1]"
+    nb.run("del optimizer, scheduler")
+    nb.run("%reitos restore 1 model")

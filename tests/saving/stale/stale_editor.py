@@ -33,17 +33,19 @@ class Editor:
         self.cells.append({"id": f"{self.prefix}{number}", "cell_type": "code", "source": source})
         self.run(number, status)
 
-    def ask(self):
-        request = self.notebook.c.request("reitos_stale_request", {"cells": self.cells})
+    def ask(self, **metadata):
+        request = self.notebook.c.request("reitos_stale_request", {"cells": self.cells}, metadata=metadata)
         return self.notebook.collect(request).of("reitos_stale_reply")[0]["content"]
 
     def causes(self):
-        return {self.number(cell["id"]): cell["cause"] for cell in self.ask()["stale"]}
+        return {self.number(cell["id"]): cell["cause"] for cell in self.ask(reitos_no_wake=True)["stale"]}
 
-    def run_stale(self):
+    def run_stale(self, rewinds=True):
         ran = []
-        while plan := self.ask()["run"]:
-            ran.append(self.number(plan[0]))
+        while (reply := self.ask())["run"]:
+            if rewinds and reply["rewind"]:
+                self.notebook.run(f"%reitos stale --rewind {reply['rewind']['version']}")
+            ran.append(self.number(reply["run"][0]))
             self.run(ran[-1])
             assert len(ran) <= 3 * len(self.cells), ran
         return ran

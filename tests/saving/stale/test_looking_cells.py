@@ -31,7 +31,8 @@ def test_only_kept_changes_are_differences(daemon, request, later, option, chang
     with closing(LongCellNotebook(daemon, request.node.callspec.id)) as nb:
         tab = Editor(nb, [CUES, SET_UP])
         tab.add(TRAINING, "error")
-        tab.add(later)
+        for cell in later.split("; "):
+            tab.add(cell)
         nb.run(f"%reitos continue {option}")
         claims = [text.partition("a change to ")[2] for text in tab.ask()["differences"] if "continued" in text]
         assert claims == ([f"{changed} that no cell above it makes."] if changed else [])

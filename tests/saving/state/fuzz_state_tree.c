@@ -110,7 +110,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         store_put(b, &id, 1, root, (size_t)len, &id, NULL) < 0)
         abort();
     int listed = state_tree_names(store, &id, &names, NULL);
-    int written = state_tree_write(store, &id, fd, NULL);
+    int written = state_tree_map(store, &id, NULL, fd, NULL, NULL);
     if (written == 0)
         look(fd);
     if (written == 0 && listed < 0)

@@ -27,7 +27,6 @@ class Daemon:
         self.versions = []            # images, in order
         self.lineage = "L1"
         self.refuse = None            # a reason
-        self.damaged = {}             # {name: why} of what is restored
         self.image = None             # to be restored; None: the last version
         self.policy = lambda save: "saved"  # or a reason, or None: no answer for now
         self.durable = {}             # process -> last seq
@@ -106,8 +105,6 @@ class Daemon:
                          "seq": self.durable.get(message["process"], 0), "covered": self.all_compared,
                          "autosave_interval": 0, **self.welcome_fields},
                   [record, image] if message["restore"] and image else [])
-        if self.damaged:  # a check may be done before the kernel has looked at its state
-            self.send(sock, {"op": "checked", "damaged": self.damaged})
 
     def on_save(self, sock, message, files):
         save = {"seq": message["seq"], "process": self.peers[sock], "at": time.monotonic(), "sock": sock}

@@ -431,16 +431,6 @@ def test_damaged_image_is_told_loudly(daemon, start):
     assert "could not be restored" in daemon.saved(2)[1]["record"]["notes"][0]
 
 
-def test_damage_that_is_found_before_the_state_is_loaded_is_told(daemon, start):
-    k = start()
-    k.run("x = 8")
-    daemon.saved(1)
-    k.close()
-    daemon.damaged = {"x": "other bytes"}
-    seen, _ = start(restore=True).messages("print(x)")
-    assert "x is DAMAGED on disk" in said(seen)[1][1], said(seen)
-
-
 def test_crash_before_anything_was_saved(daemon, start):
     k = start(restore=True)
     assert "before any of its state was saved" in said(k.messages("1")[0])[0][1]

@@ -56,6 +56,17 @@ def test_only_slow_saves_wait_for_an_idle_kernel(nb):
     assert nb.text("print(rows[15:])") == "[2]"
 
 
+@pytest.mark.parametrize("only_marks", [False, True])
+def test_run_stale_cells_makes_a_deferred_save_urgent(nb, only_marks):
+    nb.run("rows.append(1)")
+    request = nb.c.request("reitos_stale_request", {"cells": []}, metadata={"reitos_no_wake": only_marks})
+    assert nb.collect(request).of("reitos_stale_reply")[0]["content"]["pending"]
+    nb.run("rows.append(2)")
+    nb.run("%reitos status")
+    nb.settle(3)
+    assert coalesced(nb) == ([2] if only_marks else [])
+
+
 def test_a_request_stops_a_save_that_has_started(nb):
     started = Path(nb.d.root, "reduced")
     nb.run(f"{code_setting_timers(defer_s=0.01)}; rows = None")

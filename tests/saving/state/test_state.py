@@ -809,8 +809,8 @@ def test_kernel_that_learns_its_notebook_later(nb, slow):
     assert nb.log()["tags"] == {"good": 1} and nb.log()["count"] > 1
 
 
-def test_damaged_array_is_told(daemon_factory):
-    """It is mapped unread, and compared with its digests a moment later."""
+@pytest.mark.parametrize("way", ["restore", "checkout"])
+def test_damaged_array_is_not_loaded(daemon_factory, way):
     d = daemon_factory(python=PYTHON)
     n = Notebook(d)
     n.run("import numpy as np\na = np.arange(1 << 19); b = a + 1")
@@ -822,14 +822,17 @@ def test_damaged_array_is_told(daemon_factory):
         at = f.read().index(mark)
         f.seek(at)
         f.write(b"\xff")
-    n.kill(pid)
-    r = n.run("print(len(a), int(b[5]))")
-    said, deadline = n.shown(r), time.monotonic() + DEADLINE
-    assert r.text == f"{1 << 19} 6\n"
-    while "DAMAGED" not in said:
-        assert time.monotonic() < deadline
-        said += n.shown(n.run("pass"))
-    assert "a is DAMAGED on disk" in said and "b is" not in said
+    said = ""
+    if way == "restore":
+        n.kill(pid)
+    else:
+        n.run("del a, b")
+        n.settle(3)
+        checkout = n.run("%reitos checkout 1")
+        said = n.shown(checkout) + checkout.text
+    r = n.run("print('a' in dir(), int(b[333333]))")
+    assert r.text == "False 333334\n"
+    assert "its bytes are damaged" in said + n.shown(r)
 
 
 def test_widgets_live_on(nb):

@@ -1,5 +1,6 @@
 /* What became of names from one tree to the next, and who shares objects with whom. */
 #include "state/tree.h"
+#include "state/tree_page.h"
 #include "store_fixture.h"
 
 /* An entry with a small integer (inline) and names that it refers to. */
@@ -75,12 +76,49 @@ static void test_common(void **state)
     state_tree_names_free(&there);
 }
 
+/* A tree of two pages: one that all such trees share, and one with a variable of this number. */
+static struct state_tree_names list_version(struct fixture *f, int number, json_t *parsed)
+{
+    static const char shared[] = "{\"names\":[" ENTRY("a", "gA==", "") "]}";
+    static const char root[] = "{\"format\":1,\"libraries\":[],\"pages\":[1,1]}";
+    autofree char *own = xasprintf("{\"names\":[" ENTRY("v%d", "gQ==", "") "]}", number);
+    struct chunk_id pages[2], id;
+    struct state_tree_names l;
+    struct store_batch *b = store_begin(f->s);
+    assert_int_equal(store_put(b, NULL, 0, shared, strlen(shared), &pages[0], NULL), 0);
+    assert_int_equal(store_put(b, NULL, 0, own, strlen(own), &pages[1], NULL), 0);
+    assert_int_equal(store_put(b, pages, 2, root, strlen(root), &id, NULL), 0);
+    store_end(b);
+    struct state_tree_filter filter = {.parsed = parsed};
+    assert_int_equal(state_tree_names_filtered(f->s, &id, &filter, &l, NULL), 0);
+    assert_int_equal(l.n, 2);
+    return l;
+}
+
+/* Names point into their parsed page, so equal addresses mean that it was parsed once. */
+static void test_shared_page_is_parsed_once(void **state)
+{
+    autojson json_t *parsed = json_object();
+    struct state_tree_names first = list_version(*state, 0, parsed);
+    for (int number = 1; number < TREE_PARSED_MAX + 50; number++) {
+        struct state_tree_names l = list_version(*state, number, parsed);
+        assert_int_equal(atoi(l.list[1].name + 1), number);
+        assert_in_range(json_object_size(parsed), 1, TREE_PARSED_MAX);
+        if (number < TREE_PARSED_MAX - 1)
+            assert_ptr_equal(l.list[0].name, first.list[0].name);
+        state_tree_names_free(&l);
+    }
+    assert_string_equal(first.list[1].name, "v0");
+    state_tree_names_free(&first);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_changes, setup, teardown),
         cmocka_unit_test_setup_teardown(test_sharing, setup, teardown),
         cmocka_unit_test_setup_teardown(test_common, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_shared_page_is_parsed_once, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

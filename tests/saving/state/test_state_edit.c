@@ -167,7 +167,7 @@ static int put(struct fixture *f, const uint8_t *x, const char *data, struct sli
     assert_int_equal(state_image_whole(img), !base);
     for (uint32_t i = 0; i < state_image_segs(img); i++)
         assert_int_equal(state_image_check(img, i, e), 0);
-    int r = state_tree_put(f->b, img, base, ret, e);
+    int r = state_tree_put_streamed(f->b, img, base, NULL, NULL, NULL, ret, e);
     state_image_close(img);
     return r;
 }

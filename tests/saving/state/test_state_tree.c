@@ -204,7 +204,7 @@ static int try_put(struct fixture *f, const struct buf *image, struct chunk_id *
     struct state_image *img;
     assert_int_equal(state_image_open(image->data, image->len, &img, e), 0);
     struct store_batch *b = store_begin(f->s);
-    int r = state_tree_put(b, img, NULL, ret, e);
+    int r = state_tree_put_streamed(b, img, NULL, NULL, NULL, NULL, ret, e);
     store_end(b);
     state_image_close(img);
     return r;
@@ -230,7 +230,7 @@ static int try_write(struct fixture *f, const struct chunk_id *id, struct buf *o
 {
     autofd int fd = memfd_create("image", MFD_CLOEXEC);
     assert_true(fd >= 0);
-    int r = state_tree_write(f->s, id, fd, e);
+    int r = state_tree_map(f->s, id, NULL, fd, NULL, e);
     assert_true(lseek(fd, 0, SEEK_SET) == 0);
     return r < 0 ? r : fs_read_fd(fd, (size_t)1 << 30, out, e);
 }

@@ -73,7 +73,8 @@ static int save(void)
     struct state_image *img = open_image();
     struct chunk_id base = f.tree, plain = f.tree;
     int rc = state_tree_put_streamed(f.batch, img, &base, NULL, NULL, &f.cache, &f.tree, NULL);
-    assert_int_equal(state_tree_put(f.batch, img, &base, &plain, NULL), rc);
+    assert_int_equal(state_tree_put_streamed(f.batch, img, &base, NULL, NULL, NULL, &plain, NULL),
+                     rc);
     assert_true(chunk_id_equal(&plain, &f.tree));
     state_image_close(img);
     for (uint32_t i = 0; i < f.count; i++)

@@ -1,6 +1,7 @@
 """`reitos usage`: sums of a journal that the test writes."""
 
 import json
+from datetime import datetime, timezone
 
 import pytest
 from cli import Cli
@@ -91,6 +92,17 @@ def test_short_leases_are_not_rounded_to_nothing(cli):
     write_log(cli, "2026-12.jsonl", entry("2026-12-01T12:00:00.000000Z", held=12, run=12, unleased=True))
     text = cli("usage").out
     assert "were held for 12.0 s." in text and "12.0 s was used without a lease" in text
+
+
+def test_the_baselines_include_running_cells_and_jobs(cli):
+    """Neither has an execution count. The gap between two jobs of one name is nobody's reservation."""
+    job = {"kernel": "exec:run:7:train", "count": 0}
+    write_log(cli, "2026-12.jsonl", entry("2026-12-01T12:00:00.000000Z", **job),
+              entry("2026-12-01T18:00:00.000000Z", **job))
+    write_log(cli, "running-1", entry(f"{datetime.now(timezone.utc):%FT%T.%f}Z", count=0))
+    report = cli.json("usage")
+    assert report["total"]["device_hours"] == report["reserved_device_hours"] == 3
+    assert report["culled_device_hours"] == 3
 
 
 def test_kernels_without_a_notebook_do_not_share_cells(cli):

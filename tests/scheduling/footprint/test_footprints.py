@@ -173,6 +173,15 @@ def test_script_counts_once_with_its_children(cli, words):
     assert not list((cli.data / "usage/recording").iterdir())
 
 
+def test_a_stuck_energy_counter_is_not_reported_in_a_scripts_output(cli, tmp_path):
+    double = CudaDouble(tmp_path, nvml={"mw:0": 0, "busy:0": 100})
+    cli.env |= {name: value for name, value in double.env.items() if value is not None}
+    # A counter counts as stuck after a second.
+    (cli.work / "job.py").write_text(BURN + "import ctypes\nctypes.CDLL('libcuda.so.1')\nburn(3)")
+    done = cli("run", "--resume", "--", PYTHON, "job.py")
+    assert "energy counter" not in done.err
+
+
 def test_killed_script_keeps_its_footprint(cli):
     (cli.work / "caf\udce9.py").write_text(BURN + "burn(0.5)\nprint(flush=True)\nwhile True: time.sleep(1)")
     with cli.start("run", "caf\udce9.py") as script:

@@ -67,7 +67,7 @@ def test_context_is_selected_without_a_lease(mock_shim):
 
 
 def test_deeply_bound_library_bypasses_the_gate(mock_shim, tmp_path):
-    """This limit is documented: such a library gets the C library's dlsym."""
+    """Outside a kernel or protected script, such a library keeps the C library's dlsym."""
     source = """#include <dlfcn.h>
         int init(void) { return ((int (*)(int))dlsym(dlopen("libcuda.so.1", RTLD_NOW), "cuInit"))(0); }"""
     library = tmp_path / "deep.so"

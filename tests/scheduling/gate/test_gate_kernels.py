@@ -1,6 +1,7 @@
 """What kernels and jobs do under the gate, on the CUDA test doubles."""
 
 import re
+import subprocess
 import sys
 
 import pytest
@@ -19,6 +20,22 @@ def test_libraries_grow_unless_the_user_decides(gpu_lab):
     terminal = open_terminal(lab)
     terminal.run(f'{sys.executable} -c "{DEFAULTS}"')
     terminal.until("false false None")
+
+
+def test_deeply_bound_library_passes_the_gate(gpu_lab):
+    """The gate presents one GPU of the two."""
+    lab = gpu_lab(gpus=2)
+    source = """#include <dlfcn.h>
+        int count(void) {
+            void *driver = dlopen("libcuda.so.1", RTLD_NOW);
+            int n = 0;
+            ((int (*)(int))dlsym(driver, "cuInit"))(0);
+            ((int (*)(int *))dlsym(driver, "cuDeviceGetCount"))(&n);
+            return n;
+        }"""
+    library = lab.folder / "deep.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", library], input=source, text=True, check=True)
+    assert lab.notebook().text(f"print(cu.c.CDLL({str(library)!r}, os.RTLD_DEEPBIND).count())") == "1"
 
 
 # Like the arrays of CuPy and JAX, it holds a pointer and reads the GPU when it is pickled.

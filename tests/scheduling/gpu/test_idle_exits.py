@@ -106,5 +106,13 @@ def test_release_frees_an_unshared_gpu_unless_something_would_be_lost(gpu_lab):
     notebook.run("log.write('kept'); log.close()")
     assert notebook.text("import os; print(os.getpid())") == process
     assert "sleeps" in notebook.text("%reitos release")
+
+    def query_like_jupyterlab():
+        request = notebook.c.request("reitos_stale_request", {"cells": []}, metadata={"reitos_no_wake": True})
+        [reply] = notebook.collect(request).of("reitos_stale_reply")
+        return reply["content"].get("ename")
+
+    assert query_like_jupyterlab() == "KernelAsleep"  # its process has not ended yet
     wait_until(lambda: notebook.model()["state"] == "asleep" and not lab.cuda.used(), "the memory to be free")
+    assert query_like_jupyterlab() == "KernelAsleep" and notebook.model()["state"] == "asleep"
     assert notebook.text("print(weights.device.type, int(weights.cpu()[-1]))") == f"cuda {(3 << 20) - 1}"

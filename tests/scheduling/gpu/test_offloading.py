@@ -2,6 +2,7 @@
 
 import pytest
 
+from aside_lab import NO_CHECKPOINTS
 from long_cells import pause
 from offload_lab import GPU_MIB, OffloadLab
 from waiting import wait_until
@@ -104,7 +105,8 @@ def test_expandable_segments_are_offloaded_and_can_be_freed_afterwards(offload_l
 
 
 def test_an_idle_notebook_is_offloaded_instead_of_restarted(offload_lab):
-    lab = offload_lab()
+    # The shim assumes contexts of this size until NVML has measured them, so what fits does not depend on when.
+    lab = offload_lab(knobs={**NO_CHECKPOINTS, "context_mib": GPU_MIB // 16})
     trainer = lab.lab.notebook(SETUP, "model.step()")
     pid = trainer.text("print(os.getpid())")
     lab.borrow()
@@ -182,10 +184,12 @@ def test_memory_that_another_process_has_opened_stays(offload_lab):
         "cu.call('cuIpcGetMemHandle', handle, cu.c.c_uint64(shared.weights.data_ptr()))\n"
         f"print(subprocess.check_output([sys.executable, '-c', {importer!r}, handle.raw.hex()]))"
     ) == "b'opened\\n'"
-    lab.borrow()
     contexts = 2 * 8
-    assert lab.used_mib() == 20 + contexts
+    lab.borrow(214)  # it just fits beside the shared block
+    assert 20 + contexts <= lab.used_mib() <= 256 - 214 and "asked to leave" not in lab.log()
     assert trainer.text("print(model.check(), shared.check())") == "exact exact"
+    lab.student.c.execute_async("cu.put(b'mine', 230)")  # it would fit beside the contexts alone
+    wait_until(lambda: "asked to leave" in lab.log(), "a demand for more than can move", details=lab.log)
 
 
 def test_a_request_for_the_whole_gpu_ends_the_process_instead(offload_lab):

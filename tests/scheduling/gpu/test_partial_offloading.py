@@ -11,10 +11,12 @@ import pytest
 from aside_lab import NO_CHECKPOINTS
 from cuda_double import MIB, ML_PYTHON, CudaDouble
 from daemon import BUILD
+from gpu_lab import await_notice
+from kernel_faults import find_shim
 from long_cells import pause
 from offload_lab import GPU_MIB, OffloadLab
 from queued_run import torchrun
-from waiting import DEADLINE, scaled, wait_until
+from waiting import DEADLINE, code_waiting_for, scaled, wait_until, wait_until_blocked
 
 MODEL_MIB = 200
 STUDENT_MIB = 60
@@ -26,14 +28,29 @@ PARKING = {"REITOS_STATE_AUTOSAVE": "0.5"}
 # Stretches the brief wait for a boundary, as a savepoint does, so that the loop is always parked.
 PATIENT = "\n__import__('sys').modules['reitos.state.common.timers'].timers.parking_reach_s = 30"
 STEPPING = "while training.report():\n    model.step()\nprint(model.check())"
-QUERY = """
+REPORT_WAIT = """
 import threading
+from reitos.resources import gate
 def report_wait():
     while not gate.is_waiting():
         time.sleep(0.01)
     training.report("waiting")
+    while gate.is_waiting():
+        time.sleep(0.01)
+    training.report("answered")
 threading.Thread(target=report_wait, daemon=True).start()
-cu.call("cuStreamQuery", None)
+"""
+USE_ON_CUE = """
+import threading, time
+from reitos.resources import gate
+def use():
+    {wait}    threading.Thread(target=report_wait, daemon=True).start()
+    training.report(model.check())
+def report_wait():
+    while not gate.is_waiting():
+        time.sleep(0.01)
+    training.report("waiting")
+threading.Thread(target=use, daemon=True).start()
 """
 DRIVERS = [pytest.param(NO_CHECKPOINTS, id="no-pause"), pytest.param({}, id="pause")]
 # A small tensor keeps the large block of a freed one from being trimmed.
@@ -77,6 +94,11 @@ for parameter in model.parameters():
 print(f"{steps} {digest.hexdigest()}\\n", end="", flush=True)
 """
 UNTIL_STOPPED = "import training\ndef goes_on(rank, steps): return training.report(f'rank{rank}')\n"
+SLOWLY_UNTIL_STOPPED = """import time, training
+def goes_on(rank, steps):
+    time.sleep(0.4)
+    return training.report(f'rank{rank}')
+"""
 
 
 def train(lab, setup=SETUP, loop=LOOP):
@@ -91,6 +113,14 @@ def finish(lab, trainer, cell):
     lab.stop()
     result = trainer.collect(cell)
     assert result.text == "exact\n", result.reply
+
+
+def start_waiting(lab, owner, pid, call):
+    """Starts a cell that makes a CUDA call, and returns it once the call sleeps in the gate."""
+    cell = owner.c.execute_async(REPORT_WAIT + call)
+    wait_until(lambda: lab.pids("waiting"), "the call to wait in the gate", details=lab.log)
+    wait_until_blocked(pid)  # like a system call, the wait would miss a signal that comes just before it
+    return cell
 
 
 @pytest.mark.quick_with_broker
@@ -135,20 +165,75 @@ def test_free_blocks_are_not_copied_unless_they_have_been_used_again(gpu_lab, tm
     assert owner.text("print(model.check(), second.check())") == "exact exact"
 
 
+@pytest.mark.quick_with_broker
+@pytest.mark.parametrize("ending", ["finishes", "interrupted"])
+def test_a_student_copies_in_while_the_training_copies_out_and_back(gpu_lab, tmp_path, ending):
+    lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
+    student = lab.lab.notebook("import training\nmodel = training.Model(150)\nmodel.step()")
+    trainer, cell = train(lab)
+
+    def await_overlap():
+        """A piece takes a quarter of a second, so the whole copy would take more than ten seconds."""
+        finished, copied_in = lab.log().count("has been offloaded"), lab.cuda.bytes_to_device()
+        wait_until(lambda: lab.cuda.bytes_to_device() > copied_in + 4 * MIB, "a prefetch", details=lab.log)
+        assert lab.log().count("has been offloaded") == finished
+
+    lab.cuda.set(copy_ms_per_gib=128_000)
+    cue = tmp_path / "leave"
+    request = student.c.execute_async(f"print(model.check())\n{code_waiting_for(cue)}")
+    await_overlap()
+    if ending == "interrupted":
+        student.server.api("POST", f"api/kernels/{student.kid}/interrupt", expect=204)
+        assert student.collect(request).status == "error"
+    else:
+        lab.cuda.set(copy_ms_per_gib=0)
+        wait_until(lambda: lab.cuda.bytes_to_host() > 400 * MIB, "the student's check", details=lab.log)
+        lab.cuda.set(copy_ms_per_gib=128_000)
+        cue.touch()
+        await_overlap()
+    lab.cuda.set(copy_ms_per_gib=0)
+    lab.await_steps()
+    assert student.text("print(model.check())") == "exact"
+    assert lab.cuda.shortages() == 0
+    finish(lab, trainer, cell)
+
+
+def test_many_pieces_do_not_cut_a_process_off_from_a_stalled_shim(gpu_lab, tmp_path):
+    lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
+    cue = tmp_path / "use"
+    owner = lab.lab.notebook(SETUP)
+    owner.run(USE_ON_CUE.format(wait=code_waiting_for(cue)))
+    lab.cuda.set(copy_ms_per_gib=128_000)
+    before = lab.cuda.bytes_to_host()
+    request = lab.student.c.execute_async("cu.free(cu.put(b'mine', 220))")
+    wait_until(lambda: lab.cuda.bytes_to_host() > before + 2 * MIB, "the first piece", details=lab.log)
+    shim = find_shim(lab.lab.daemon)
+    os.kill(shim, signal.SIGSTOP)
+    try:
+        lab.cuda.set(copy_ms_per_gib=0)
+        wait_until(lambda: lab.used_mib() < 60, "more pieces than the socket holds messages")
+        cue.touch()
+        wait_until(lambda: lab.pids("waiting"), "the thread to queue")
+    finally:
+        os.kill(shim, signal.SIGCONT)
+    assert lab.student.collect(request).status == "ok"
+    wait_until(lambda: lab.pids("exact"), "the thread's check", details=lab.log)
+    assert lab.cuda.shortages() == 0
+
+
 def test_a_copy_that_fails_halfway_leaves_every_tensor_intact(gpu_lab, tmp_path):
     lab = OffloadLab(gpu_lab, tmp_path, env=NO_SAVES)
     trainer, cell = train(lab)
-    lab.cuda.set(copies_before_error=3, copy_error=304)
+    lab.cuda.set(copies_before_error=3, copy_fails_once=True, copy_error=304)
     request = lab.student.c.execute_async(f"cu.free(cu.put(b'mine', {STUDENT_MIB}))")
     wait_until(lambda: "cannot offload" in lab.log(), "the attempt to fail", details=lab.log)
     lab.await_steps()
-    lab.cuda.set(copy_error=0)
     assert lab.student.collect(request).status == "ok"
     finish(lab, trainer, cell)
 
     lab.borrow(STUDENT_MIB)
     away_mib = lab.used_mib()
-    lab.cuda.set(copies_before_error=3, copy_error=304)
+    lab.cuda.set(copies_before_error=3, copy_fails_once=False, copy_error=304)
     assert trainer.collect(trainer.c.execute_async("model.view.cpu()")).status == "error"
     assert lab.used_mib() <= away_mib
     lab.cuda.set(copy_error=0)
@@ -191,10 +276,42 @@ def test_nothing_enters_a_driver_that_has_paused_a_partly_offloaded_process(gpu_
 
     lab.student.run("cu.call('cuMemFree_v2', p)")
     lab.cuda.set(foreign_mib={0: 150})
-    query = owner.c.execute_async(QUERY)
-    wait_until((lab.cues / "waiting").exists, "the query to wait in the gate", details=lab.log)
+    query = start_waiting(lab, owner, pid, "cu.call('cuStreamQuery', None)")
     owner.server.api("POST", f"api/kernels/{owner.kid}/interrupt", expect=204)
     assert owner.collect(query).reply["ename"] == "KeyboardInterrupt"
+    lab.cuda.set(foreign_mib={})
+    assert owner.text("print(model.check())") == "exact"
+
+
+@pytest.mark.parametrize("step", ["offloading", "checkpoint", "restore"])
+def test_an_interrupt_skips_a_call_that_orders_work_also_during_a_hand_over(gpu_lab, tmp_path, step):
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={}, env=NO_SAVES)
+    owner = lab.lab.notebook("%reitos off", SETUP,  # a save would make the next cell wait
+                             "cu.call('cuEventCreate', cu.c.byref(event := cu.c.c_void_p()), 0)")
+    pid = owner.pid()
+    whole_gpu = "cu.free(cu.put(b'mine', 244))"  # the owner's context must go too
+    if step == "offloading":
+        lab.cuda.set(link_ms_per_gib=1_000_000)  # the copies would take minutes
+        lab.student.c.execute_async(f"cu.free(cu.put(b'mine', {STUDENT_MIB}))")
+        wait_until(lambda: "offloading GPU memory" in lab.log(), "the copies to start", details=lab.log)
+    elif step == "checkpoint":
+        lab.cuda.set(checkpoint="hang")
+        lab.student.c.execute_async(whole_gpu)
+        wait_until(lambda: lab.cuda.attempts("checkpoint"), "the checkpoint to start", details=lab.log)
+    else:
+        lab.student.run(whole_gpu)
+        lab.cuda.set(foreign_mib={0: 150})  # every attempt to restore the owner fails
+    record = start_waiting(lab, owner, pid, "cu.call('cuEventRecord', event, None)")
+    if step == "restore":
+        await_notice(owner, "outside the queue")
+        before = lab.cuda.attempts("get_state")
+        lab.cuda.set(get_state="hang")
+        wait_until(lambda: lab.cuda.attempts("get_state") > before, "the next attempt", details=lab.log)
+    owner.server.api("POST", f"api/kernels/{owner.kid}/interrupt", expect=204)
+    wait_until(lambda: lab.pids("answered"), "the call to leave the queue", details=lab.log)
+    lab.cuda.set(link_ms_per_gib=0, checkpoint=None, get_state=None)
+    assert owner.collect(record).reply["ename"] == "KeyboardInterrupt"
+    assert owner.text("print(gate.released())") == "True"
     lab.cuda.set(foreign_mib={})
     assert owner.text("print(model.check())") == "exact"
 
@@ -221,16 +338,16 @@ def test_a_block_of_several_pieces_looks_like_one_allocation(gpu_lab, tmp_path):
 
 
 @contextlib.contextmanager
-def run_in_notebook(lab, _launcher):
+def run_in_notebook(lab, _launcher, source):
     trainer = lab.lab.notebook()
-    cell = trainer.c.execute_async(UNTIL_STOPPED + TRAINING)
+    cell = trainer.c.execute_async(source)
     yield lambda: trainer.collect(cell).text
 
 
 @contextlib.contextmanager
-def run_as_script(lab, launcher):
+def run_as_script(lab, launcher, source):
     daemon = lab.lab.daemon
-    Path(daemon.root, "train.py").write_text(UNTIL_STOPPED + TRAINING)
+    Path(daemon.root, "train.py").write_text(source)
     command = [BUILD / "reitos", "--data", daemon.data, "run", "--resume", "--", ML_PYTHON, *launcher]
     env = {**daemon.env, "REITOS_PYTHON": str(ML_PYTHON)}
     with subprocess.Popen([*command, "train.py"], cwd=daemon.root, env=env, text=True,
@@ -258,7 +375,7 @@ def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu
     lab = OffloadLab(gpu_lab, tmp_path, knobs={"computes": True})
     names = ["rank0", "rank1"] if kind == "ranks" else ["rank0"]
     run = run_in_notebook if kind == "notebook" else run_as_script
-    with run(lab, torchrun() if kind == "ranks" else []) as await_output:
+    with run(lab, torchrun() if kind == "ranks" else [], UNTIL_STOPPED + TRAINING) as await_output:
         lab.await_steps(*names)
         partial = whole = 0
         while partial < times:
@@ -276,3 +393,30 @@ def test_a_training_has_the_weights_of_plain_python_after_partial_hand_overs(gpu
     assert all(len(set(lab.pids(name))) == 1 for name in names)
     steps = int(output.split()[0])
     assert output == run_in_plain_python(tmp_path / "plain", torchrun() if kind == "ranks" else [], steps)
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("kind", ["notebook", "script", "ranks"])
+def test_with_default_options_all_of_fifty_hand_overs_are_partial_and_change_no_weight(gpu_lab, tmp_path, kind):
+    """The driver could pause the training. Slow steps let the first turn end and savepoints fall due."""
+    lab = OffloadLab(gpu_lab, tmp_path, knobs={"computes": True}, is_eager=False)
+    names = ["rank0", "rank1"] if kind == "ranks" else ["rank0"]
+    launcher = torchrun() if kind == "ranks" else []
+    run = run_in_notebook if kind == "notebook" else run_as_script
+    with run(lab, launcher, SLOWLY_UNTIL_STOPPED + TRAINING) as await_output:
+        lab.await_steps(*names)
+        for number in range(50):
+            release = lab.lab.occupy(lab.student, mib=STUDENT_MIB, frees=True)
+            [trainer] = [row for name, row in lab.lab.tenants().items() if name != lab.student.kid]
+            assert 0 < trainer["offloaded"] <= STUDENT_MIB * MIB, (number, trainer, lab.log())
+            assert lab.used_mib() > GPU_MIB * 3 // 4, (number, lab.log())
+            release()
+            lab.await_steps(*names)
+        lab.await_savepoint()
+        lab.stop()
+        output = await_output()
+    assert "cannot offload" not in lab.log()
+    assert lab.cuda.checkpoints() == 0 and lab.cuda.shortages() == 0
+    assert all(len(set(lab.pids(name))) == 1 for name in names)
+    assert output == run_in_plain_python(tmp_path / "plain", launcher, int(output.split()[0]))

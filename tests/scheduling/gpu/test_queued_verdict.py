@@ -1,8 +1,11 @@
-"""Time in the GPU queue does not make a savepoint overdue. The GPU is a test double."""
+"""Time in the GPU queue makes a savepoint neither overdue nor costly. The GPU is a test double."""
+
+import time
 
 import pytest
 
 from aside_lab import AsideLab, codes_of
+from gpu_lab import await_notice
 from offload_lab import STUDENT_MIB, OffloadLab
 from waiting import wait_until
 
@@ -30,6 +33,22 @@ def poll_after_an_hour(self, poll=Protection.poll):
     poll(self)
     pathlib.Path(os.environ['REITOS_TEST_CUES'], 'overdue').write_text(str(self._is_overdue()))
 Protection.poll = poll_after_an_hour"""
+# The first savepoint of the loop allocates memory that another cell has.
+WAITS_IN_A_SAVEPOINT = """from reitos.autosave.saving.running_cell import RunningCell
+def allocate_and_capture(self, *args, capture=RunningCell._capture_progress):
+    cu.free(cu.put(b'more', 60))
+    return capture(self, *args)
+def save_and_measure(self, *args, save=RunningCell._save):
+    started = time.monotonic()
+    is_resumable = save(self, *args)
+    uncharged.append(time.monotonic() - started - self.schedule.last_cost)
+    return is_resumable
+uncharged = []
+cu.put(b'fits')
+RunningCell._capture_progress, RunningCell._save = allocate_and_capture, save_and_measure
+while not uncharged:
+    time.sleep(0.01)
+print(uncharged[0])"""
 
 
 def test_a_queued_cell_is_not_called_unprotected(gpu_lab, tmp_path):
@@ -55,3 +74,14 @@ def test_a_loop_that_is_offloaded_at_a_boundary_is_not_overdue(gpu_lab, tmp_path
     release()
     offload.stop()
     assert trainer.collect(cell).status == "ok" and verdict.read_text() == "False"
+
+
+def test_a_wait_for_the_gpu_is_no_cost_of_a_savepoint(gpu_lab):
+    lab = gpu_lab(shared=True, env={"REITOS_STATE_AUTOSAVE": "0.5"})
+    holder, trainer = lab.notebook(), lab.notebook()
+    finish = lab.occupy(holder, mib=80)
+    cell = trainer.c.execute_async(WAITS_IN_A_SAVEPOINT)
+    await_notice(trainer, "of GPU memory")
+    time.sleep(2)  # the usage report would also count earlier waits, such as that for the self-test
+    finish()
+    assert float(trainer.collect(cell).text) > 1.5

@@ -129,5 +129,6 @@ def test_a_driver_that_damages_data_gets_no_kernel_and_is_reported_once(gpu_lab)
     a, b = lab.notebook("x = 42"), lab.notebook()
     notice = a.shown(a.run(USE))
     assert "a restore changed the test data" in notice and ".fault" not in notice
-    assert "checkpoints are off" not in b.shown(b.run(USE))
+    assert "GPU swapping is off" in notice and "Saving is not affected" in notice
+    assert "swapping is off" not in b.shown(b.run(USE))
     assert a.text("print(x)") == "42" and lab.cuda.attempts("lock") == 0

@@ -89,7 +89,7 @@ def test_a_cell_goes_on_as_if_undisturbed(gpu_lab, tmp_path, options):
     result = aside.finish()
     assert codes_of(result) == ["cell-stepped-aside"], trainer.shown(result)
     assert codes_of(result, "update_display_data")[-1] == "cell-returned"
-    assert trainer.shown(result).count("Not verified: no steps were repeated.") == 1
+    assert trainer.shown(result).count("Not verified: no steps were repeated") == 1
     assert not result.of("clear_output")
     assert aside.describe().count("is asked to step aside") == 2
     assert result.reply["execution_count"] == 4

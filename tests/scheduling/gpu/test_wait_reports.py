@@ -7,9 +7,10 @@ import time
 import pytest
 from aside_lab import NO_CHECKPOINTS
 from cuda_double import MIB
+from daemon import VENV
 from gpu_lab import await_notice
 from offload_lab import OffloadLab
-from waiting import wait_until
+from waiting import DEADLINE, code_waiting_for, wait_until
 
 pytestmark = pytest.mark.quick_with_broker
 
@@ -67,7 +68,7 @@ def test_a_restart_after_an_eviction_is_shown_and_counted(gpu_lab):
     notice = await_notice(evicted, "Restarting the kernel")
     assert "Starts in" not in notice
     (lab.folder / "slow").unlink()
-    await_notice(evicted, "Waited")
+    assert await_notice(evicted, "Waited").endswith(" s for the GPU in total.")
     assert evicted.collect(cell).status == "ok"
     # The notice appears only after 0.3 s.
     wait_until(lambda: reported_wait(lab, evicted) - before > 0.3, "the restart in the report")
@@ -89,3 +90,63 @@ def test_devices_shows_what_is_offloaded_and_the_time_lost(gpu_lab, tmp_path):
     room.stop()
     finish()
     assert trainer.collect(cell).status == "ok"
+
+
+@pytest.mark.extended  # if the cell is paused first, its lease lasts another 30 s
+def test_a_cell_keeps_one_row_and_its_loss_when_its_lease_lapses(gpu_lab, tmp_path):
+    room = OffloadLab(gpu_lab, tmp_path, env={"REITOS_STATE_AUTOSAVE": "0"})
+    lab = room.lab
+    trainer = lab.notebook("import torch, training\nmodel = training.Model(140)")
+
+    def rows():
+        return [row for row in lab.json("devices")["loans"] if row["kernel"] == trainer.kid]
+
+    def await_state(state):
+        return wait_until(lambda: [row for row in rows() if row["state"] == state], state, details=room.log)[0]
+
+    # The evaluation makes no CUDA call for longer than a lease may be idle while others wait.
+    cell = trainer.c.execute_async("while training.report():\n    model.step()\n"
+                                   "time.sleep(2.5); training.report('evaluating')\n"
+                                   f"{code_waiting_for(tmp_path / 'evaluated')}model.step()\n"
+                                   f"{code_waiting_for(tmp_path / 'ended')}")
+    room.await_steps()
+    finish = lab.occupy(room.student, mib=160, frees=True)
+    wait_until(lambda: await_state("paused")["lost_seconds"] > 2, "a loss")
+    finish()
+    room.await_steps()
+    lost = await_state("runs")["lost_seconds"]
+
+    room.stop()
+    wait_until(lambda: room.pids("evaluating"), "the evaluation")
+    finish = lab.occupy(room.student, mib=160, frees=True)
+    await_state("left")
+    assert f"idle, {lab.tenants()[trainer.kid]['offloaded'] >> 20} MiB offloaded" in lab.text("devices")
+    (tmp_path / "evaluated").touch()
+    assert await_state("waits")["lost_seconds"] >= lost
+    assert len(rows()) == 1 and re.search(r"waiting, .* \d+ s \(\d+%\)", lab.text("devices"))
+    finish()
+    (tmp_path / "ended").touch()
+    assert trainer.collect(cell).status == "ok"
+
+    finish = lab.occupy(trainer)
+    assert await_state("runs")["lost_seconds"] < lost  # another cell
+    finish()
+
+
+@pytest.mark.parametrize(("words", "name"), [(["train.py"], "train.py"),
+                                             (["--", VENV / "bin/python", "train.py"], "train")])
+def test_a_waiting_cell_names_a_script(gpu_lab, tmp_path, words, name):
+    lab = gpu_lab(shared=True)
+    (tmp_path / "train.py").write_text("import cu, os, time\np = cu.put(b'busy', 80)\nprint(flush=True)\n"
+                                       "while not os.path.exists('enough'): cu.get(p); time.sleep(0.01)")
+    waiter = lab.notebook()
+    script = lab.start("run", "--resume", *words, cwd=tmp_path)
+    try:
+        script.stdout.readline()
+        cell = waiter.c.execute_async("cu.put(b'mine', 60)")
+        notice = await_notice(waiter, "is in use by")
+    finally:
+        (tmp_path / "enough").touch()
+        script.communicate(timeout=DEADLINE)
+    assert f"GPU 0 is in use by {getpass.getuser() if lab.broker else name}." in notice
+    assert waiter.collect(cell).status == "ok"

@@ -59,7 +59,7 @@ struct world {
 
 static struct {
     uint64_t evictions, pauses, moves, trims, refusals, kills, concurrent, suspensions,
-        failed_saves, offloadings, partial, asked_again;
+        failed_saves, offloadings, partial, asked_again, prefetches;
 } seen;
 
 #define CHECK(w, condition)                                                    \
@@ -217,6 +217,7 @@ static void describe(struct world *w, struct tenant *t)
     if (t->context)
         t->traits.eviction = t->is_offloaded ? SCHED_EVICTION_COSTLY : SCHED_EVICTION_CHEAP;
     t->traits.handover_us = copy_time(t);
+    t->traits.prefetches = t->is_offloaded && w->seed % 3 ? t->resident : 0;
     sched_describe(w->sched, w->now, t->kernel, &t->traits);
 }
 
@@ -427,10 +428,22 @@ static void finish_trim(struct world *w, struct tenant *t)
     describe(w, t);
 }
 
+/* It fills all that the scheduler allows at once, which check_gpu() then counts. */
+static void prefetch(struct world *w, struct tenant *t)
+{
+    uint32_t allowed = MIN(sched_idle_share(w->sched, t->kernel), t->memory);
+    if (t->phase != WAITING || !t->is_offloaded || allowed <= t->kept)
+        return;
+    CHECK(w, t->traits.prefetches);
+    t->kept = allowed;
+    seen.prefetches++;
+}
+
 static void follow_demands(struct world *w)
 {
     for (struct tenant *t = w->tenants; t < w->tenants + w->count; t++) {
         enum sched_demand demand = t->phase == DONE ? 0 : sched_demand(w->sched, t->kernel);
+        prefetch(w, t);
         if (demand == SCHED_DEMAND_RELEASE && t->is_paused) /* nobody asks for a residue */
             CHECK(w, sched_keep_share(w->sched, t->kernel) >= t->traits.residue);
         if (demand == SCHED_DEMAND_RELEASE && t->evicted_at == NEVER)
@@ -550,7 +563,7 @@ static void test_seeded_schedules(void **state)
     assert_true(seen.evictions && seen.pauses && seen.moves && seen.trims);
     assert_true(seen.refusals && seen.kills && seen.concurrent);
     assert_true(seen.suspensions && seen.failed_saves && seen.offloadings);
-    assert_true(seen.partial && seen.asked_again);
+    assert_true(seen.partial && seen.asked_again && seen.prefetches);
 }
 
 int main(void)

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster
+from cluster_api import notebook_at, runs_at
 from jupyter_ws import Server
 from live_notebook import Notebook
 from waiting import wait_until
@@ -80,6 +81,20 @@ def test_what_a_cell_has_written_moves_with_its_kernel(three):
     r = nb.server.api("POST", f"reitos/api/kernels/{nb.kid}/move", {"node": "n0"})
     assert r.json()["node"] == "n0"
     assert nb.text("print(open('result.txt').read(), os.environ['HOME'])") == f"of the cell {page.home}"
+
+
+def test_a_failover_warns_of_the_files_that_were_not_replicated():
+    c = Cluster(2, copy_files=True)
+    try:
+        c.start()
+        nb = notebook_at(c, *c.nodes)
+        assert "last seconds" not in nb.shown(nb.run("x = 1"))
+        nb.calm()
+        c.nodes[1].lose()
+        wait_until(lambda: nb.kid in runs_at(c.nodes[0]), "the failover")
+        assert "last seconds" in nb.shown(nb.run("x"))
+    finally:
+        c.close()
 
 
 def test_both_have_changed_it(three):

@@ -36,6 +36,7 @@ PLAIN_TURN_S = 1
 IDLE_PROBE_S = 0.05
 IDLE_CORES_MAX = 0.3
 BATCH_S = 60  # each has about one savepoint
+OPENING_S = 230  # has the first three savepoints, which a run may write whatever its budget
 KILL_DELAY_S = 90
 DURABLE_GAP_MAX_S = 2400
 START_S = 300
@@ -153,8 +154,8 @@ class Observation:
 
     def is_complete(self, seconds):
         elapsed = time.time() - self.began
-        assert elapsed < seconds + DURABLE_GAP_MAX_S, "no second savepoint has reached the disk"
-        return elapsed >= seconds and len(self.written) >= 2
+        assert elapsed < seconds + DURABLE_GAP_MAX_S, "no later savepoint has reached the disk"
+        return elapsed >= seconds and max(self.written, default=0) > self.began + OPENING_S
 
     def alternate(self, protected, plain):
         own, others = self.batches.setdefault((time.time() - self.began) // BATCH_S, ([], []))
@@ -171,7 +172,7 @@ class Observation:
         ratios = [statistics.mean(own) / statistics.mean(others)
                   for own, others in list(self.batches.values())[:-1] if others]  # the last is incomplete
         assert len(ratios) >= 2, "the machine was not idle"
-        first = min(self.written)
+        first = max(taken for taken in self.written if taken <= self.began + OPENING_S)
         last = max(self.written)
         return {"slowdown": statistics.mean(ratios), "error": statistics.stdev(ratios) / math.sqrt(len(ratios)),
                 "per_day": (self.written[last] - self.written[first]) / (last - first) * 86400,

@@ -13,6 +13,7 @@ import itertools
 import json
 import math
 import os
+import re
 import shutil
 import statistics
 import subprocess
@@ -20,6 +21,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
@@ -78,11 +80,38 @@ def write_trace(room):
     return "\n".join(["session,start_s,duration_s,gpus,gpu_memory_mib,state_mib,preemption", *rows])
 
 
+def read_events(room, text):
+    """Yields the time and the kernel of each line in the shim's log that has this text."""
+    log = Path(room.daemon.data, "run/shim.log").read_text()
+    for stamp, kernel in re.findall(rf"^(\S+) .*{text} kernel=(\S+)", log, re.MULTILINE):
+        yield datetime.fromisoformat(stamp).timestamp(), kernel
+
+
+def measure_median_ms(starts, ends):
+    """Returns the median time from a kernel's latest start to each of its ends, or None without any."""
+    starts, spans = list(starts), []
+    for ended, kernel in ends:
+        earlier = [started for started, other in starts if other == kernel and started < ended]
+        if earlier:
+            spans.append(ended - max(earlier))
+    return round(1000 * statistics.median(spans)) if spans else None
+
+
+def measure_process_costs(room):
+    """Returns the simulator's costs of a student's exit and restart, as far as the room has had any."""
+    exits = list(read_events(room, "kernel sleeps"))
+    dues = [(room.start + cell.due_s, room.students[cell.student].kid) for cell, *_ in room.outcomes]
+    costs = {"release": measure_median_ms(read_events(room, "asked to leave its GPU"), exits),
+             "restore": measure_median_ms(exits + dues, read_events(room, "kernel ready"))}
+    return {name: ms for name, ms in costs.items() if ms is not None}
+
+
 def simulate(variation, room):
-    """Replays the room's cells with the doubles' copy times. An exit and a restart have fixed costs."""
+    """Replays the room's cells with the doubles' copy times, and the room's own exits and restarts."""
     workload = room.workload
     costs = {"offload": COPY_MS_PER_GIB * workload.scale, "handover": DRIVER_MS_PER_GIB * workload.scale,
-             "restore": workload.restart_ms, "release": workload.exit_ms}
+             **measure_process_costs(room)}
+    print(f"{variation}: the simulator's costs in ms are {costs}", file=sys.stderr)
     with tempfile.TemporaryDirectory() as out:
         subprocess.run([BUILD / "reitos", "sim", "--trace", "-", "--hosts", "1", "--gpus", str(GPUS),
                         "--gpu-memory", f"{workload.gpu_mib}M", "--context-size", f"{workload.context_mib}M",

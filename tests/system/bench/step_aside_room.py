@@ -46,8 +46,6 @@ class Workload:
     head_s: int  # the age of the trainings when the class starts
     launch_ms: int  # 0 if all GPU work is a sleep, so that the work of several processes overlaps
     students_offload: bool  # otherwise a student must exit to free any memory
-    exit_ms: int  # for the simulator: a student leaves its GPU for good
-    restart_ms: int  # and its next process starts
     options: dict[str, object]
     training_setup: str
     training_step: str
@@ -72,7 +70,7 @@ def make_lab(scale: int = 16) -> Workload:
     return Workload(
         scale=scale, gpu_mib=24 * 1024 // scale, context_mib=410 // scale, training_mib=training_mib, step_s=1,
         students=8, model_mib=(256 // scale, 1536 // scale), period_s=30, seconds=300, head_s=30,
-        launch_ms=LAUNCH_MS, students_offload=True, exit_ms=500, restart_ms=4400, options={},
+        launch_ms=LAUNCH_MS, students_offload=True, options={},
         training_setup="counter = torch.tensor(0).cuda(); scratch = torch.ones(1).cuda()\n"
                        f"mib = min({training_mib - 2}, torch.cuda.mem_get_info()[0] >> 21 << 1)\n"
                        "bulk = torch.cuda.caching_allocator_alloc(mib << 20)",
@@ -90,7 +88,7 @@ def make_class() -> Workload:
     return Workload(
         scale=1, gpu_mib=256, context_mib=5, training_mib=240, step_s=0.2,
         students=30, model_mib=(8, 16), period_s=50, seconds=200, head_s=40,
-        launch_ms=0, students_offload=False, exit_ms=500, restart_ms=300,
+        launch_ms=0, students_offload=False,
         options={"preload": "numpy", "spares": 0, "autosave_interval": 10},
         training_setup="counter = torch.tensor(0).cuda()\n"
                        "weights = torch.randint(1 << 62, (238, 1 << 17)).cuda()",

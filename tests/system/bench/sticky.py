@@ -36,6 +36,10 @@ def measure(environment, part, *args, under=()):
         return json.loads(Path(folder, "result.json").read_text())
 
 
+def can_isolate():
+    return subprocess.run([*ISOLATED, "true"], capture_output=True).returncode == 0
+
+
 def print_row(name, figure):
     print(f"| {name} | {figure} |", flush=True)
 
@@ -49,18 +53,16 @@ def report_no_ops(calls):
     local = measure("venv", "no_ops", calls)
     rate = local["submit"]
     print_row("No-op calls, sticky `submit`", f"{rate:,.0f} calls/s")
-    print_row("Sticky `map`", f"{local['map']:,.0f} calls/s")
     print_row("Sticky round trip", "median {:.2f} ms, p99 {:.2f} ms".format(*local["round_trip_ms"]))
     growth = local["growth_mib"]
     print_row(f"Memory growth of all processes over {calls:,} calls", f"{growth:.1f} MiB")
     print_ratio("`ProcessPoolExecutor.submit`", rate, local["pool"])
-    print_ratio("`ProcessPoolExecutor.map`, `chunksize=256`", local["map"], local["pool_chunked"])
     dask = measure("venv-dask", "dask", calls // 100, calls // 5)
     print_ratio("Dask `client.map`", rate, dask["plain"])
     print_row(
         "Sticky `map` on Dask", f"{dask['sticky']:,.0f} calls/s, {dask['sticky'] / dask['plain']:.0f}x Dask"
     )
-    if subprocess.run([*ISOLATED, "true"], capture_output=True).returncode:
+    if not can_isolate():
         print_row("Ray actors", "not measured: cannot create a network namespace")
     else:
         print_ratio("Ray actors", rate, measure("venv-sticky", "ray", calls // 30, under=ISOLATED))
@@ -68,10 +70,23 @@ def report_no_ops(calls):
     print_row("Calls alternating with Dask tasks", figure)
 
 
+def report_maps(calls):
+    for kind, (ours, pool) in measure("venv", "maps", calls).items():
+        print_row(f"Sticky `map` of {kind}", f"{ours:,.0f} calls/s")
+        print_ratio(f"`ProcessPoolExecutor.map` of {kind}, `chunksize=256`", ours, pool)
+
+
 def report_arrays(total_mib):
-    for mib, (ours, pool) in measure("venv-dask", "arrays", total_mib).items():
+    found = measure("venv-dask", "arrays", total_mib)
+    ray = measure("venv-sticky", "ray_arrays", total_mib, under=ISOLATED) if can_isolate() else None
+    for mib, (ours, pool) in found.items():
         figure = f"{ours:,.0f} MiB/s, {ours / pool:.2f}x `ProcessPoolExecutor`"
         print_row(f"Arrays of {mib} MiB, to a worker and back", figure)
+        if not ray:
+            print_row("Ray actors", "not measured: cannot create a network namespace")
+            continue
+        for name, other in zip(("Ray actors", "Ray actors, with writable copies"), ray[mib], strict=True):
+            print_row(f"{name}, {mib} MiB", f"{other:,.0f} MiB/s; sticky is {ours / other:.2f}x")
 
 
 def report_model(inferences):
@@ -101,13 +116,18 @@ def main():
     parser.add_argument("--calls", type=int, default=150_000)
     parser.add_argument("--inferences", type=int, default=1000, help="0 skips the model")
     parser.add_argument("--array-mib", type=int, default=512, help="moved in each round")
+    parts = {
+        "no-ops": lambda: report_no_ops(options.calls),
+        "maps": lambda: report_maps(options.calls),
+        "arrays": lambda: report_arrays(options.array_mib),
+        "faults": report_faults,
+        "model": lambda: options.inferences and report_model(options.inferences),
+    }
+    parser.add_argument("--part", nargs="+", choices=parts, default=parts, help="default: all")
     options = parser.parse_args()
     print(f"Load average {os.getloadavg()[0]:.1f}\n\n| Measurement | Result |\n|---|---|")
-    report_no_ops(options.calls)
-    report_arrays(options.array_mib)
-    report_faults()
-    if options.inferences:
-        report_model(options.inferences)
+    for part in options.part:
+        parts[part]()
 
 
 if __name__ == "__main__":

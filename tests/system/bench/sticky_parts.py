@@ -1,6 +1,7 @@
 """The measurements of sticky.py. `python sticky_parts.py NAME NUMBER...` writes result.json."""
 
 import collections
+import contextlib
 import fcntl
 import itertools
 import json
@@ -13,6 +14,7 @@ import struct
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import sentiment
@@ -22,6 +24,8 @@ import reitos
 
 WORKERS = 2
 TASK_INFERENCES = 100
+ARRAY_MIB, ROUNDS = (1, 8, 64), 3
+RAY_WINDOW_MIB = 256  # of arguments in flight, as in a sticky context
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 
 
@@ -55,7 +59,6 @@ def measure_no_ops(calls):
     with ProcessPoolExecutor(WORKERS) as pool:
         rate_of(100, submit_each(pool, identity))
         found = {"pool": rate_of(calls // 10, submit_each(pool, identity))}
-        found["pool_chunked"] = rate_of(calls, lambda items: list(pool.map(identity, items, chunksize=256)))
     with reitos.sticky(dict, workers=WORKERS) as ctx:
         ctx.wait_ready()
         workers = ctx.status().workers
@@ -67,32 +70,62 @@ def measure_no_ops(calls):
         found["growth_mib"] = sizes[1] - sizes[0]
         trips = [1000 / rate_of(1, submit_each(ctx, no_op)) for _ in range(2000)]
         found["round_trip_ms"] = percentile(trips, 50), percentile(trips, 99)
-        found["map"] = rate_of(calls, lambda items: list(ctx.map(no_op, items)))
         found["submit"] = rate_of(calls, submit_each(ctx, no_op))
     return found
 
 
-def measure_arrays(total_mib):
-    """MiB per second of arrays that travel to a worker and back, by their size in MiB."""
+def medians_of(*measurements):
+    """Alternates them, because the machine's speed drifts."""
+    rounds = [[measure() for measure in measurements] for _ in range(ROUNDS)]
+    return [statistics.median(column) for column in zip(*rounds)]
+
+
+def measure_maps(calls):
+    """No-op calls per second in a sticky map and in a chunked one, by the type of their values."""
+
+    def rate(run, items):
+        started = time.perf_counter()
+        results = list(run(items))
+        seconds = time.perf_counter() - started
+        assert results == items
+        return calls / seconds
+
+    def compare(items):
+        return medians_of(
+            lambda: rate(lambda values: ctx.map(no_op, values), items),
+            lambda: rate(lambda values: pool.map(identity, values, chunksize=256), items),
+        )
+
+    with ProcessPoolExecutor(WORKERS) as pool:
+        rate_of(100, submit_each(pool, identity))  # it forks, so before the context has threads
+        with reitos.sticky(dict, workers=WORKERS) as ctx:
+            ctx.wait_ready()
+            return {"integers": compare(list(range(calls))), "lists": compare([[n] for n in range(calls)])}
+
+
+def compare_on_arrays(total_mib, *maps):
+    """MiB per second of arrays that travel to a worker and back through each map, by their size in MiB."""
     import numpy as np
 
-    def speed(executor, function, array):
+    def speed(run, array):
         count = max(total_mib * 2**20 // array.nbytes, 2)
         started = time.perf_counter()
-        for result in executor.map(function, itertools.repeat(array, count)):
+        for result in run(itertools.repeat(array, count)):
             assert result[-1] == array[-1]
         return count * array.nbytes / 2**20 / (time.perf_counter() - started)
 
-    found = {}
+    arrays = {mib: np.random.default_rng(0).random(mib << 17) for mib in ARRAY_MIB}
+    return {mib: medians_of(*(partial(speed, run, array) for run in maps)) for mib, array in arrays.items()}
+
+
+def measure_arrays(total_mib):
+    import numpy as np
+
     with ProcessPoolExecutor(WORKERS) as pool:
         rate_of(10, submit_each(pool, identity))  # it forks, so before the context has threads
         with reitos.sticky(lambda: np.zeros(1), workers=WORKERS) as ctx:
             ctx.wait_ready()
-            for mib in 1, 8, 64:
-                array = np.random.default_rng(0).random(mib << 17)
-                rounds = [(speed(ctx, no_op, array), speed(pool, identity, array)) for _ in range(3)]
-                found[mib] = [statistics.median(column) for column in zip(*rounds)]
-    return found
+            return compare_on_arrays(total_mib, partial(ctx.map, no_op), partial(pool.map, identity))
 
 
 def alternate(ctx, submit_plain, pairs):
@@ -123,7 +156,9 @@ def measure_dask(tasks, calls):
     return found
 
 
-def measure_ray(calls):
+@contextlib.contextmanager
+def start_ray(store_mib):
+    """Yields the module and an endless iterator over its actors."""
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "Ray must run in its own network namespace"
     with socket.socket() as control:
         fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
@@ -138,19 +173,45 @@ def measure_ray(calls):
         def no_op(self, value):
             return value
 
-    ray.init(
-        address="local", num_cpus=WORKERS, num_gpus=0, include_dashboard=False, object_store_memory=100 << 20
-    )
+        def copy(self, array):
+            return array.copy()
+
+    options = {"include_dashboard": False, "object_store_memory": store_mib << 20}
+    ray.init(address="local", num_cpus=WORKERS, num_gpus=0, **options)
     try:
-        actors = itertools.cycle([Actor.remote() for _ in range(WORKERS)])
+        yield ray, itertools.cycle([Actor.remote() for _ in range(WORKERS)])
+    finally:
+        ray.shutdown()
+
+
+def measure_ray(calls):
+    with start_ray(100) as (ray, actors):
 
         def run(items):
             return ray.get([next(actors).no_op.remote(n) for n in items])
 
         rate_of(100, run)
         return rate_of(calls, run)
-    finally:
-        ray.shutdown()
+
+
+def measure_ray_arrays(total_mib):
+    """Ray's arguments and results are read-only. The second map copies them, as code that changes them must."""
+    with start_ray(4 * RAY_WINDOW_MIB) as (ray, actors):
+
+        def run(method, arrays):
+            waiting = collections.deque()
+            for array in arrays:
+                waiting.append(getattr(next(actors), method).remote(array))
+                if len(waiting) * array.nbytes >= RAY_WINDOW_MIB << 20:
+                    yield ray.get(waiting.popleft())
+            while waiting:
+                yield ray.get(waiting.popleft())
+
+        def run_with_copies(arrays):
+            return (result.copy() for result in run("copy", arrays))
+
+        ray.get([next(actors).no_op.remote(0) for _ in range(WORKERS)])
+        return compare_on_arrays(total_mib, partial(run, "no_op"), run_with_copies)
 
 
 def measure_alternation(pairs):

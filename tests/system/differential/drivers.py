@@ -61,7 +61,12 @@ class Output:
             self.stdout = self.stderr = ""
 
     def require_way(self, way):
-        """Call it for a cell that has continued. Unless it is forced, REITOS may choose either way."""
+        """Call it for a cell that has continued. Unless it is forced, REITOS may choose either way.
+
+        A kernel's thread sends the notice, so a cell that is killed again at once may not have shown it.
+        """
+        if not self.way and self.error.startswith("KernelDied"):
+            return
         assert self.way == way or (self.way and way == RESTORE), f"the cell did not {way}: {self}"
 
     def text(self):

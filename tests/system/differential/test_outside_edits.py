@@ -63,3 +63,34 @@ def test_result_is_that_of_plain_python_or_nothing_changes(request, tmp_path, wr
         return
     assert edit in HARMFUL and run.returncode == 2 and "out/a" in said, said
     assert tree(machine.work) == edited
+
+
+TRAINING = CUES + """
+import numpy as np
+weights = np.arange(1 << 18)
+for step in range(6):
+    weights += 1 << 20
+    save_if(step == 1)
+    if save_if is not bool:  # as it is under plain Python
+        save_if(step == 3, "second")
+    kill_if(step == 4)
+open("sum", "w").write(str(weights.sum()))
+"""
+
+
+@pytest.mark.parametrize("updates", [[4], pytest.param([2, 4], marks=pytest.mark.extended)])
+def test_damaged_savepoints_do_not_change_the_result(request, tmp_path, updates):
+    machine = RentedMachine(tmp_path, TRAINING, REITOS_MIRROR="none")
+    request.addfinalizer(machine.close)
+    _, expected = machine.run_plainly()
+    machine(*RUN, rc=-signal.SIGKILL)
+    machine.await_exit()
+    (pack,) = machine.data.glob("store/packs/*.pack")
+    with open(pack, "r+b") as file:
+        content = file.read()
+        for count in updates:
+            file.seek(content.index(((count << 20) + 100_001).to_bytes(8, "little")))
+            file.write(b"\xff")
+    said = machine(*RUN).err
+    assert "damaged" in said
+    assert without_kept_copies(tree(machine.work)) == expected, said

@@ -16,6 +16,7 @@ QUICK = {
     "script-settings": (0, 1, 5, 6, 285),  # 5 deletes a file that the set-up needs; 285 edits a comprehension
     "script-back": (0, 1),
     "cell-looks": range(4),
+    "cell-scratch": range(4),
     "cell-code": (*range(7), 717),  # the last one continues an edited module as saved
     "script-code": (0, 160),  # the last one adds a constant to a module, in a package without __init__.py
 }

@@ -252,6 +252,34 @@ test('the status item shows idle GPU memory, and releases it unless something wo
   await lab.output(2, 'awake 2').waitFor();
 });
 
+test('the stale marks do not wake a kernel that a cell has released', async () => {
+  const id = await page.evaluate(() => window.jupyterapp.shell.currentWidget.sessionContext.session.kernel.id);
+  const readStatus = () => daemon.api('GET', `reitos/api/kernels/${id}/status`);
+  const readState = async () => (await readStatus()).state;
+  await lab.edit(1, 'y = x + 5');
+  await lab.cell(1).and(page.locator('[data-reitos-stale]')).waitFor();
+  // The kernel falls asleep between a poll and the query that follows it. Outdated polls widen that gap.
+  const outdated = await readStatus();
+  assert.ok(outdated.report && outdated.versions);
+  await page.route('**/reitos/api/kernels/*/status*', route => route.fulfill({ json: { ...outdated, state: 'idle' } }));
+  await lab.run(2, '%reitos release');
+  await until('the kernel to sleep', async () => await readState() === 'asleep');
+  await page.evaluate(() => {
+    const { content, sessionContext } = window.jupyterapp.shell.currentWidget;
+    sessionContext.session.kernel.anyMessage.connect((_, { msg }) => {
+      window.hasStaleReply ||= msg.header.msg_type === 'reitos_stale_reply';
+    });
+    content.widgets[1].model.sharedModel.setSource('y = x + 6');
+  });
+  await until('the reply to the query', () => page.evaluate(() => window.hasStaleReply));
+  assert.equal(await readState(), 'asleep');
+  assert.ok(await lab.cell(1).getAttribute('data-reitos-stale'), 'the marks stay');
+  await page.unrouteAll({ behavior: 'wait' });
+  await lab.command('Run Stale Cells'); // the user's own request wakes it
+  await lab.dialog.getByText('y = x + 6').waitFor();
+  await press(lab.dialog, 'Cancel');
+});
+
 test('the disk use is listed by notebook, and a history is deleted', async () => {
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   await daemon.api('DELETE', `api/kernels/${kernels.find(k => k.annotation.sessions[0].path === 'other.ipynb').id}`);

@@ -180,7 +180,7 @@ def test_floor_ends_like_plain_python(program):
         assert "step 13\n" not in second.out, second.err
         [line] = [line for line in second.err.splitlines() if "Continuing at" in line]
         assert "The order of samples will differ" in line and "starts again" not in line
-        assert "was not loaded" not in line
+        assert "was not loaded" not in line and "but not some" not in line
         expected = read_results(subprocess.check_output([*command, "plain"], cwd=plain, env=cli.env, text=True))
     [(rates, loss)] = read_results(second.out)
     losses = [each[1] for each in expected]

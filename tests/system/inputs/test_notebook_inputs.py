@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 import pytest
-from cli import text_of
+from cli import code, text_of
 
 
 def output_of(cli):
@@ -27,9 +27,16 @@ def test_cell_is_not_executed(cli, name):
     assert not (cli.work / "ran").exists()
 
 
-def test_missing_parameters_tag_is_reported(cli):
-    errors = cli("run", "untagged.ipynb", "-p", "x=2", "-o", "out.ipynb").err
-    assert " tag" in errors
+def test_default_that_would_overwrite_a_parameter_is_refused(cli):
+    errors = cli("run", "untagged.ipynb", "-p", "x=2", "-o", "out.ipynb", rc=2).err
+    assert "cell 1 would overwrite the parameter x" in errors and not (cli.work / "out.ipynb").exists()
+
+
+def test_untagged_notebook_that_uses_its_parameters_runs_with_a_warning(cli):
+    cli.notebook("uses.ipynb", code("x = float(x)\nif 'y' not in globals():\n    y = 0\nprint(x, y)"))
+    for source in "uses.ipynb", "out.ipynb":  # the output has the injected cell
+        assert " tag" in cli("run", source, "-p", "x=2", "-p", "y=3", "-o", "out.ipynb").err
+        assert output_of(cli) == "2.0 3\n"
 
 
 def test_python_list_stays_text_with_a_warning(cli):

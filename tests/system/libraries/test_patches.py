@@ -66,7 +66,8 @@ def test_hooks_that_python_does_not_reveal_go_through_the_registry():
     assert found.stdout.split() == ["python/reitos/autosave/saving/workers/worker_link.py",  # see its registry
                                     "python/reitos/launch/application.py",  # see other_patches.py
                                     "python/reitos/state/process/registries.py",  # restores a cell's handler
-                                    "tools/impact/python/reitos/trace/recorder.py"]
+                                    "tools/impact/python/reitos/trace/recorder.py",
+                                    "tools/sticky/python/reitos/contexts/worker.py"]  # never in a kernel
 
 
 def test_the_list_from_the_sources_has_what_a_kernel_declares(server):

@@ -212,6 +212,53 @@ def test_finished_wandb_run_that_goes_back(cli, offline):
     assert resume(cli, "--from", "1")[0] == ONCE
 
 
+@pytest.mark.extended
+def test_open_wandb_row_is_sent_although_the_run_is_not_used_again(cli, offline):
+    start = wandb_runs.READER + "wandb.init(id='open')\nwandb.log({'loss': 1}, step=7)"
+    kill(cli, start, "pass", end="print(0)")
+    resume(cli)
+    reader = wandb_runs.READER + "print(json.dumps(final('open')))"
+    rows = subprocess.check_output([PYTHON, "-c", reader], cwd=cli.work, env=cli.env)
+    assert json.loads(rows) == {"7": {"loss": 1}}
+
+
+@pytest.mark.extended
+def test_unsent_row_of_another_wandb_run_is_named(cli, offline):
+    start = "import wandb\nrun = wandb.init(id='other', reinit='create_new')\nrun.log({'loss': 1}, step=7)"
+    kill(cli, start, "pass", end="print(0)")
+    assert "may lack the last row of the restored run other" in resume(cli)[1]
+
+
+TWO_SEEDS = wandb_runs.READER + """
+import os
+from autosave_cues import kill_if, save_if
+def train(seed):
+    run = wandb.init(project="p")
+    run.config.update({"seed": seed})
+    for step in range(8):
+        (run if step % 2 else wandb).log({"loss": float(step)}, step=step, commit=True)
+        written(run.id, step)
+        save_if((seed, step) == (0, 2)); kill_if((seed, step) == (0, 5))
+    assert wandb.config.seed == seed and wandb.run is run
+    run.finish()
+    return [[row["_step"], row["loss"]] for row in rows_of(run.id)]
+histories = []
+for seed in range(2):
+    histories.append(train(seed))
+print(json.dumps(histories))
+"""
+
+
+@pytest.mark.extended
+def test_wandb_run_of_a_repeated_set_up_gives_way_to_the_saved_one(cli, offline):
+    (cli.work / "train.py").write_text(TWO_SEEDS)
+    with open(cli.home / "first", "w") as output:
+        cli(*RUN, rc=-signal.SIGKILL, stdout=output, stderr=subprocess.STDOUT)
+    cli.env["REITOS_CONTINUE"] = "rebuild"
+    histories, notices = resume(cli)
+    assert histories == [ONCE, ONCE] and "The set-up ran again" in notices, notices
+
+
 # ---- other requests ----
 
 

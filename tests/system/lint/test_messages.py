@@ -45,6 +45,8 @@ def test_a_retired_entry_keeps_only_its_row(tree):
 @pytest.mark.parametrize("path,old,new,problem", [
     (ENTRY, "A crash", "A kill", "messages.md: out of date"),
     (ENTRY, 'remedy = "Run it."', "", "'remedy'"),
+    (ENTRY, "log", "REITOS_CONTINUE=kept", "instead of REITOS_CONTINUE"),
+    (ENTRY, "log", "$choose(kept)", "there is no term $choose"),
     (ENTRY, "log", "daemon", 'the word "daemon"'),
     (ENTRY, '"shim"', '"extension"', "the extension does not show it"),
     (CALLER, '"lost"', '"gone"', "no message gone"),

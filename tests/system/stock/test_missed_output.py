@@ -1,6 +1,7 @@
 """Under an unmodified Jupyter Server, output reaches the notebook when the tab that ran the cell is gone."""
 
 import json
+import os
 from contextlib import closing
 
 import pytest
@@ -113,6 +114,40 @@ def test_a_new_run_and_another_program_take_precedence(server):
     tab.file.write_text(tab.file.read_text().replace("end", "changed by git"))
     tab.save()
     assert tab.on_disk() == ["", "", "new\n"]
+    tab.kernel.close()
+
+
+def await_log(text):
+    """Reads capfd's file in place, because readouterr() drops what arrives while it empties that file."""
+    wait_until(lambda: text.encode() in os.pread(2, 1 << 24, 0), f"{text!r} in the log")
+
+
+@pytest.mark.parametrize(("name", "cell_id"), [("unsaved.ipynb", "new"), ("text.py", "c1")])
+@pytest.mark.usefixtures("capfd")
+def test_output_that_no_file_gets_is_named(user, name, cell_id):
+    server = StockServer(user)
+    (server.user.work / name).write_text('{"cells": [], "metadata": {}, "nbformat": 4, "nbformat_minor": 5}')
+    kernel, flag = server.open(name), server.user.work / f"{name}.go"
+    kernel.channels.execute("pass")
+    kernel.channels.execute_async(f"{code_waiting_for(flag)}print('end')", cell_id)
+    kernel.channels.close()
+    flag.touch()
+    await_log(f"The output of cell [2] was not written to {name}")
+    kernel.close()
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("capfd")
+def test_a_cell_says_that_its_output_was_cut(user):
+    tab = Tab(StockServer(user), "long.ipynb")
+    flag = tab.file.with_suffix(".go")
+    tab.kernel.channels.execute("pass")
+    tab.kernel.channels.execute_async(
+        f"{code_waiting_for(flag)}for _ in range(70): display({{'text/plain': 'x' * 2 ** 20}}, raw=True)", "c1")
+    tab.kernel.channels.close()
+    flag.touch()
+    await_log("only the first 64 MiB")
+    assert "REITOS kept only the first 64 MiB of output" in tab.file.read_text()
     tab.kernel.close()
 
 

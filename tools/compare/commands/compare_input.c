@@ -16,10 +16,8 @@
 /* A notebook's text is a string or a list of them. */
 static void add_text(struct buf *out, const json_t *text)
 {
-    const json_t *line;
-    size_t i;
     buf_add(out, "%s", json_is_string(text) ? json_string_value(text) : "");
-    json_array_foreach(text, i, line)
+    json_foreach_item(line, text)
         buf_add(out, "%s", json_is_string(line) ? json_string_value(line) : "");
 }
 
@@ -27,10 +25,7 @@ static void add_text(struct buf *out, const json_t *text)
 static char *collect_printed(const json_t *cell)
 {
     struct buf text = BUF_INIT(JSON_TEXT_MAX); /* no larger than the notebook */
-    json_t *output;
-    size_t i;
-    json_array_foreach(json_object_get(cell, "outputs"), i, output)
-    {
+    json_foreach_item(output, json_object_get(cell, "outputs")) {
         const json_t *data = json_object_get(output, "data"),
                      *shown = json_object_get(data, "text/plain");
         if (json_object_get(data, "application/vnd.jupyter.widget-view+json"))

@@ -134,8 +134,8 @@ static int make_job(struct recorder *r, const struct cli *c, const char *out, st
         return rc;
     const char *devices = sys.env("CUDA_VISIBLE_DEVICES");
     r->job = json_copy(r->fields);
-    json_object_set_new(r->job, "hide_gpus", json_boolean(devices && !*devices));
-    if (cli_given(c, "record") && json_object_set_new(r->job, "output", json_string(out)) < 0)
+    json_set_bool(r->job, "hide_gpus", devices && !*devices);
+    if (cli_given(c, "record") && json_set_str(r->job, "output", out) < 0)
         return err_set(e, ERR_INVALID, "the output path must be valid UTF-8");
     rc = add_metric_names(r->job, c, e);
     if (rc >= 0 && cli_given(c, "replay-order"))
@@ -188,7 +188,7 @@ void recorder_prepare_kernel(const struct recorder *r, json_t *env)
                                                 "OPENBLAS_NUM_THREADS", "NUMEXPR_NUM_THREADS"};
     int64_t seed = recorder_seed(r);
     autojson json_t *defaults = json_object();
-    json_object_set_new(env, "REITOS_LAUNCHER", json_string(r->launcher));
+    json_set_str(env, "REITOS_LAUNCHER", r->launcher);
     json_t *varied = json_object_get(env, "REITOS_REPRO_HASH_SEED"); /* from `reitos repro` */
     if (varied)
         json_object_set(env, "PYTHONHASHSEED", varied);
@@ -198,8 +198,8 @@ void recorder_prepare_kernel(const struct recorder *r, json_t *env)
         /* Any fixed count gives a fixed order of summation, so the user's choice stands. */
         const char *threads = json_get_str(env, "OMP_NUM_THREADS", "1");
         for (size_t i = 0; i < COUNTOF(thread_counts); i++)
-            json_object_set_new(defaults, thread_counts[i], json_string(threads));
-        json_object_set_new(defaults, "CUBLAS_WORKSPACE_CONFIG", json_string(":4096:8"));
+            json_set_str(defaults, thread_counts[i], threads);
+        json_set_str(defaults, "CUBLAS_WORKSPACE_CONFIG", ":4096:8");
     }
     json_object_update_missing(env, defaults);
 }
@@ -241,8 +241,8 @@ int recorder_end_step(struct recorder *r, struct err *e)
 void recorder_finish(struct recorder *r, bool complete)
 {
     char now[SYS_TIME_MAX];
-    json_object_set_new(r->fields, "complete", json_boolean(complete));
-    json_object_set_new(r->fields, "finished", json_string(sys_time_iso(sys.wall_us(), now)));
+    json_set_bool(r->fields, "complete", complete);
+    json_set_str(r->fields, "finished", sys_time_iso(sys.wall_us(), now));
     for (size_t i = 0; complete && i < json_array_size(r->warnings); i++)
         fprintf(stderr, "Warning: %s\n", json_string_value(json_array_get(r->warnings, i)));
 }

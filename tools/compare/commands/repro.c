@@ -1,7 +1,5 @@
 /* `reitos repro` and `reitos mlflow-export`: parses the options and runs
  * tools/compare/python/reitos/repro. */
-#include <string.h>
-
 #include "base/alloc.h"
 #include "cli/commands/notebooks/run_options.h"
 #include "cli/commands/table.h"

@@ -41,7 +41,7 @@ static const char *skip_time_unit(const char *p)
     size_t len = 0;
     while (isalpha((unsigned char)p[len]) || (unsigned char)p[len] >= 0x80)
         len++;
-    len += strncmp(p, "it/s", 4) ? 0 : 2;
+    len += text_starts_with(p, "it/s") ? 2 : 0;
     return len && !isupper((unsigned char)*p) && text_is_one_of(p, len, TIME_UNITS) ? p + len
                                                                                     : NULL;
 }
@@ -73,7 +73,7 @@ static struct token take_token(struct line *line)
         line->at++;
     const char *p = line->at;
     struct token token = {p < line->end ? TOKEN_BYTE : TOKEN_END, p, p < line->end};
-    if (token.len && !strncmp(p, "at 0x", 5))
+    if (token.len && text_starts_with(p, "at 0x"))
         token = (struct token){TOKEN_VARIABLE, p, 5 + strspn(p + 5, DIGITS "abcdefABCDEF")};
     else if (token.len && isdigit((unsigned char)p[*p == '-']))
         token = read_number(p);

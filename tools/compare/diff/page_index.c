@@ -31,7 +31,8 @@ static bool is_selected(void *arg, const struct chunk_id *page, uint32_t names)
 struct page_index *page_index_new(void)
 {
     struct page_index *x = xcalloc(1, sizeof *x);
-    *x = (struct page_index){json_object(), json_object(), NULL, json_object(), {is_selected, x}};
+    *x = (struct page_index){
+        json_object(), json_object(), NULL, json_object(), {is_selected, x, NULL}};
     return x;
 }
 
@@ -93,7 +94,7 @@ static bool scan_tree(struct page_index *x, struct store *store, const struct ch
     struct scan s = {x, all, read, 0};
     struct tree *t = NULL;
     /* The caller reports the error when it reads the tree itself. */
-    if (tree_load_pages(store, id, &(struct state_tree_filter){note_page, &s}, &t, NULL) < 0)
+    if (tree_load_pages(store, id, &(struct state_tree_filter){note_page, &s, NULL}, &t, NULL) < 0)
         return false;
     bool whole = t->n == s.names_read;
     const struct tree_name *n = t->names;

@@ -17,9 +17,9 @@ static bool has_status(const json_t *cell, const char *status)
 
 static size_t count_cells(const json_t *report, const char *status)
 {
-    size_t i, count = 0;
-    json_t *cell;
-    json_array_foreach(json_object_get(report, "cells"), i, cell) count += has_status(cell, status);
+    size_t count = 0;
+    json_foreach_item(cell, json_object_get(report, "cells"))
+        count += has_status(cell, status);
     return count;
 }
 
@@ -151,10 +151,8 @@ char *report_cause(const json_t *cause)
 
 static void print_differences(struct buf *out, const json_t *cell)
 {
-    size_t i, shown = 0, more = (size_t)json_get_int(cell, "unlisted", 0);
-    json_t *difference;
-    json_array_foreach(json_object_get(cell, "differences"), i, difference)
-    {
+    size_t shown = 0, more = (size_t)json_get_int(cell, "unlisted", 0);
+    json_foreach_item(difference, json_object_get(cell, "differences")) {
         if (shown == DIFFERENCES_SHOWN || !json_get_bool(difference, "exceeds_tolerance", 1)) {
             more++;
             continue;
@@ -223,10 +221,8 @@ static void print_cells(struct buf *out, const json_t *cells)
 
 static size_t print_category(struct buf *out, const json_t *causes, const char *category)
 {
-    size_t i, count = 0;
-    json_t *cause;
-    json_array_foreach(causes, i, cause)
-    {
+    size_t count = 0;
+    json_foreach_item(cause, causes) {
         if (strcmp(json_get_str(cause, "category", ""), category) != 0 || count++ >= CAUSES_SHOWN)
             continue;
         autofree char *text = report_cause(cause);

@@ -120,8 +120,6 @@ static void put_cell(struct buf *out, const json_t *cell, bool expanded)
     autofree char *name = report_cell_name(cell);
     long long unlisted = json_get_int(cell, "unlisted", 0);
     const json_t *differences = json_object_get(cell, "differences");
-    json_t *difference;
-    size_t i;
     buf_add(out, "<tr><td class=\"short\">%s</td><td class=\"short\">%s</td><td>", name,
             json_get_str(cell, "status", ""));
     put_element(out, "div class=\"code\"", json_get_str(cell, "source", ""));
@@ -134,8 +132,7 @@ static void put_cell(struct buf *out, const json_t *cell, bool expanded)
     if (json_array_size(differences))
         buf_add(out, "<details%s><summary>New or changed differences: %lld</summary><table>\n",
                 expanded ? " open" : "", (long long)json_array_size(differences) + unlisted);
-    json_array_foreach(differences, i, difference)
-    {
+    json_foreach_item(difference, differences) {
         autofree char *text = report_difference(difference);
         put_row(out, json_get_str(difference, "path", ""), text);
     }
@@ -148,28 +145,23 @@ static void put_notes(struct buf *out, const json_t *report)
 {
     const json_t *causes = json_object_get(report, "causes"),
                  *skipped = json_object_get(report, "not_compared");
-    json_t *item;
-    size_t i;
     buf_add(out, "<h2>Other differences (A vs B)</h2>\n%s<table>\n",
             json_array_size(causes) ? "" : "<p>None were recorded.</p>");
-    json_array_foreach(causes, i, item)
-    {
+    json_foreach_item(item, causes) {
         autofree char *text = report_cause(item);
         put_row(out, json_get_str(item, "category", ""), text);
     }
     const json_t *incidental = json_object_get(report, "incidental");
     buf_add(out, "</table>\n%s<table>\n",
             json_array_size(incidental) ? "<h2>Differences that do not count</h2>" : "");
-    json_array_foreach(incidental, i, item)
-    {
+    json_foreach_item(item, incidental) {
         autofree char *values = report_difference(item);
         autofree char *text = xasprintf("%s: %s", json_get_str(item, "reason", ""), values);
         put_row(out, json_get_str(item, "path", ""), text);
     }
     buf_add(out, "</table>\n%s<table>\n",
             json_array_size(skipped) ? "<h2>Variables not compared</h2>" : "");
-    json_array_foreach(skipped, i, item)
-    {
+    json_foreach_item(item, skipped) {
         put_row(out, json_get_str(item, "variable", ""), json_get_str(item, "reason", ""));
     }
     buf_add(out, "</table>\n");
@@ -183,8 +175,6 @@ void report_html(struct buf *out, const json_t *report)
                                       (long long)json_get_int(tolerance, "ulp", 0),
                                       json_number_value(json_object_get(tolerance, "rtol")),
                                       json_number_value(json_object_get(tolerance, "atol")));
-    json_t *cell;
-    size_t i;
     buf_add(out, "%s", page_head);
     put_element(out, "p", headline);
     buf_add(out, "<table>\n");
@@ -194,8 +184,7 @@ void report_html(struct buf *out, const json_t *report)
     buf_add(out, "</table>\n");
     put_plot(out, json_object_get(report, "cells"));
     buf_add(out, "<h2>Cells</h2>\n<table><tr><th>Cell</th><th>Status</th><th>Source</th></tr>\n");
-    json_array_foreach(json_object_get(report, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(report, "cells")) {
         put_cell(out, cell, cell == json_object_get(report, "first_divergence"));
     }
     buf_add(out, "</table>\n");

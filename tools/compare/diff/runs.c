@@ -41,7 +41,7 @@ static json_t *add_row(struct comparison *c, size_t a, size_t b)
 static void add_unmatched(struct comparison *c, int side, size_t index)
 {
     json_t *row = add_row(c, side ? ALIGN_NONE : index, side ? index : ALIGN_NONE);
-    json_object_set_new(row, "status", json_string(side ? "only in B" : "only in A"));
+    json_set_str(row, "status", side ? "only in B" : "only in A");
     c->unmatched[side]++;
 }
 
@@ -68,7 +68,7 @@ static void compare_output(struct comparison *c, size_t a, size_t b, json_t *row
         c->first_output_difference = row;
     const char *status = json_get_str(row, "status", "");
     if (!strcmp(status, "identical") || !strcmp(status, "close"))
-        json_object_set_new(row, "status", json_string(exceeds ? "output differs" : "close"));
+        json_set_str(row, "status", exceeds ? "output differs" : "close");
 }
 
 static void add_matched(struct comparison *c, size_t a, size_t b)
@@ -84,9 +84,8 @@ static void add_matched(struct comparison *c, size_t a, size_t b)
     else if (state_diff_next(c->states, sides, &result, &why) == 0)
         json_object_update_new(row, result);
     if (why.code) {
-        json_object_set_new(row, "status", json_string("not compared"));
-        json_object_set_new(row, "reason",
-                            json_string(label_of_text(why.msg, strlen(why.msg)).text));
+        json_set_str(row, "status", "not compared");
+        json_set_str(row, "reason", label_of_text(why.msg, strlen(why.msg)).text);
         c->unusable++;
     }
     if (!c->options.ignore_output)

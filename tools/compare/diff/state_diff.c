@@ -86,15 +86,13 @@ static bool is_compared(const struct pair *p, const struct state_tree_name *n)
 /* Lists a difference once, under the first variable that reaches it. */
 static void list_differences(struct pair *p, const char *name, const json_t *result)
 {
-    json_t *differences = json_object_get(result, "differences"), *difference;
-    size_t i;
-    json_array_foreach(differences, i, difference)
-    {
+    json_t *differences = json_object_get(result, "differences");
+    json_foreach_item(difference, differences) {
         const json_t *identity = json_object_get(difference, "identity");
         autofree char *key = identity ? json_text(identity) : xstrdup(name);
         if (json_object_get(p->identities, key))
             continue;
-        json_object_set_new(p->identities, key, json_true());
+        json_set_bool(p->identities, key, true);
         json_t *entry = json_pack("{s:s}", "variable", label_of_text(name, strlen(name)).text);
         json_object_update(entry, difference);
         json_object_del(entry, "identity");
@@ -105,13 +103,10 @@ static void list_differences(struct pair *p, const char *name, const json_t *res
 
 static void list_incidental(struct pair *p, const json_t *result)
 {
-    json_t *difference;
-    size_t i;
-    json_array_foreach(json_object_get(result, "incidental"), i, difference)
-    {
+    json_foreach_item(difference, json_object_get(result, "incidental")) {
         const char *path = json_get_str(difference, "path", "");
         json_object_del(difference, "identity");
-        json_object_set_new(difference, "cell", json_integer((json_int_t)p->sides[0].cell));
+        json_set_int(difference, "cell", (json_int_t)p->sides[0].cell);
         if (!json_object_get(p->diff->incidental, path))
             json_object_set(p->diff->incidental, path, difference);
     }

@@ -91,7 +91,7 @@ json_t *walk_add_difference(struct walk *w, const struct value v[2], const char 
         json_pack("{s:s,s:s,s:b,s:s?,s:s?,s:o}", "path", buf_str(&w->path), "kind", kind,
                   "exceeds_tolerance", exceeds, "a", a, "b", b, "identity", identify(v, kind));
     if (incidental)
-        json_object_set_new(entry, "reason", json_string(incidental));
+        json_set_str(entry, "reason", incidental);
     json_array_append_new(list, entry);
     return entry;
 }
@@ -132,8 +132,7 @@ json_t *walk_add_numbers(struct walk *w, const struct value v[2], const struct a
     json_object_set_new(entry, "max_absolute", json_real(s->max_absolute));
     json_object_set_new(entry, "max_relative", json_real(s->max_relative));
     if (layout->type.kind >= ELEMENT_FLOAT)
-        json_object_set_new(entry, "max_ulp",
-                            json_integer(s->max_ulp > INT64_MAX ? INT64_MAX : (int64_t)s->max_ulp));
+        json_set_int(entry, "max_ulp", s->max_ulp > INT64_MAX ? INT64_MAX : (int64_t)s->max_ulp);
     return entry;
 }
 
@@ -663,8 +662,7 @@ json_t *value_diff(struct graph graphs[2], const uint32_t roots[2], const char *
                                "max_relative", w.max_relative);
     const struct err *error = w.error.code ? &w.error : &graphs[!graphs[0].error.code].error;
     if (error->code)
-        json_object_set_new(result, "error",
-                            json_string(label_of_text(error->msg, strlen(error->msg)).text));
+        json_set_str(result, "error", label_of_text(error->msg, strlen(error->msg)).text);
     finish_walk(&w);
     return result;
 }

@@ -64,7 +64,7 @@ static json_t *describe_path(const struct recorded_function *const *changed,
         bool observed = !a->sender->unobserved && !a->receiver->unobserved;
         json_t *channel = name_channel(a);
         if (!observed)
-            json_object_set_new(widened_by, json_string_value(channel), json_true());
+            json_set_bool(widened_by, json_string_value(channel), true);
         json_array_insert_new(
             hops, 0,
             json_pack("{s:I,s:I,s:o,s:b}", "from", (json_int_t)a->sender->process + 1, "to",
@@ -183,7 +183,7 @@ static json_t *list_untraced_peers(const struct graph *g, const struct impact *i
         uint64_t since = impact->widened[port->process].time;
         if (port->escapes && since != TRACE_NEVER && impact_first_send(port, since)) {
             autojson json_t *label = make_text(port->label);
-            json_object_set_new(peers, json_string_value(label), json_true());
+            json_set_bool(peers, json_string_value(label), true);
         }
     }
     return list_members(peers);
@@ -196,7 +196,7 @@ static void add_address(json_t *set, const char *text)
     autofree char *address = xasprintf("%.*s", colon ? (int)(colon - text) : 0, text);
     autojson json_t *name = make_text(address);
     if (*address)
-        json_object_set_new(set, json_string_value(name), json_true());
+        json_set_bool(set, json_string_value(name), true);
 }
 
 /* The addresses at the far end of a TCP connection that no traced process has at its own end. */
@@ -265,13 +265,11 @@ static char *locate_process(const json_t *report, const json_t *process)
 
 static void print_path(const char *title, const json_t *path, FILE *out)
 {
-    const json_t *hop;
-    size_t i;
     if (!json_is_object(path))
         return;
     fprintf(out, "  %s: %s in process %lld", title, text_of(path, "function"),
             number_of(path, "process"));
-    json_array_foreach(json_object_get(path, "hops"), i, hop)
+    json_foreach_item(hop, json_object_get(path, "hops"))
         fprintf(out, " -> [%s] -> process %lld", text_of(hop, "channel"), number_of(hop, "to"));
     fputc('\n', out);
 }
@@ -340,15 +338,12 @@ static bool is_nearer(const json_t *function, const json_t *other)
 
 static void collect_rows(const json_t *processes, struct table *t)
 {
-    const json_t *process, *f;
-    size_t i, k, total = 0;
-    json_array_foreach(processes, i, process) total +=
-        json_array_size(json_object_get(process, "functions"));
+    size_t total = 0;
+    json_foreach_item(process, processes)
+        total += json_array_size(json_object_get(process, "functions"));
     t->rows = xcalloc(total + 1, sizeof *t->rows);
-    json_array_foreach(processes, i, process)
-    {
-        json_array_foreach(json_object_get(process, "functions"), k, f)
-        {
+    json_foreach_item(process, processes) {
+        json_foreach_item(f, json_object_get(process, "functions")) {
             size_t number = (size_t)number_of(f, "row");
             assert(number >= 1 && number <= total);
             struct row *row = &t->rows[number - 1];
@@ -469,9 +464,7 @@ static void print_kind(const json_t *report, const struct kind *kind, FILE *out)
 
 static void print_notes(const json_t *report, const char *key, const char *title, FILE *out)
 {
-    const json_t *note;
-    size_t i;
-    json_array_foreach(json_object_get(report, key), i, note)
+    json_foreach_item(note, json_object_get(report, key))
         fprintf(out, "%s: %s\n", title, json_string_value(note));
 }
 
@@ -508,10 +501,9 @@ static void print_functions(const json_t *report, long long top, FILE *out)
 
 static void print_added(const json_t *report, FILE *out)
 {
-    const json_t *added, *pattern;
-    size_t i, k;
-    json_array_foreach(json_object_get(report, "added"), i, added)
-    {
+    const json_t *pattern;
+    size_t k;
+    json_foreach_item(added, json_object_get(report, "added")) {
         const json_t *patterns = json_object_get(added, "queried_as");
         if (!json_array_size(patterns))
             continue;
@@ -524,8 +516,7 @@ static void print_added(const json_t *report, FILE *out)
 
 void report_print_table(const json_t *report, long long top, FILE *out)
 {
-    const json_t *processes = json_object_get(report, "processes"), *process;
-    size_t i;
+    const json_t *processes = json_object_get(report, "processes");
     print_functions(report, top, out);
     print_added(report, out);
     print_notes(report, "not_run", "Changed, but not in the trace", out);
@@ -533,8 +524,7 @@ void report_print_table(const json_t *report, long long top, FILE *out)
     print_notes(report, "widened_by", "Widened by", out);
     print_notes(report, "untraced_peers", "May also affect an untraced peer", out);
     print_notes(report, "missing_hosts", "Host without a trace, whose functions are unknown", out);
-    json_array_foreach(processes, i, process)
-    {
+    json_foreach_item(process, processes) {
         autofree char *host = locate_process(report, process);
         if (*text_of(process, "partial"))
             fprintf(out, "Partial trace of process %lld (pid %lld%s): %s.\n",
@@ -561,8 +551,6 @@ static void print_escaped(const char *text, FILE *out)
 
 static void print_node(const json_t *report, const json_t *process, FILE *out)
 {
-    const json_t *f;
-    size_t i;
     autofree char *command = summarize_command(process);
     autofree char *host = locate_process(report, process);
     fprintf(out, "  p%lld [label=\"Process %lld", number_of(process, "id"),
@@ -571,8 +559,7 @@ static void print_node(const json_t *report, const json_t *process, FILE *out)
     fputs(*text_of(process, "partial") ? " (partial): " : ": ", out);
     print_escaped(command, out);
     fputs("\\l", out);
-    json_array_foreach(json_object_get(process, "functions"), i, f)
-    {
+    json_foreach_item(f, json_object_get(process, "functions")) {
         fputs("\" +\n    \"  ", out); /* Graphviz limits the length of one string */
         print_escaped(text_of(f, "name"), out);
         fputs(json_get_bool(f, "widened", 0) ? " (widened)\\l" : "\\l", out);
@@ -583,14 +570,11 @@ static void print_node(const json_t *report, const json_t *process, FILE *out)
 /* `seen` is the set of edges already printed. */
 static void print_edges(const json_t *path, json_t *seen, bool *needs_node, FILE *out)
 {
-    const json_t *hop;
-    size_t i;
-    json_array_foreach(json_object_get(path, "hops"), i, hop)
-    {
+    json_foreach_item(hop, json_object_get(path, "hops")) {
         autofree char *key = json_text(hop);
         if (json_object_get(seen, key))
             continue;
-        json_object_set_new(seen, key, json_true());
+        json_set_bool(seen, key, true);
         needs_node[number_of(hop, "from")] = true;
         fprintf(out, "  p%lld -> p%lld [label=\"", number_of(hop, "from"), number_of(hop, "to"));
         print_escaped(text_of(hop, "channel"), out);

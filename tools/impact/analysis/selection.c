@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "base/config/conf.h"
+#include "base/formats/text.h"
 
 #define SUGGESTIONS_MAX 5
 
@@ -27,7 +28,7 @@ static const char *last_component(const char *text, char separator)
 
 static bool matches_file(const struct recorded_function *f, const char *file, bool from_source)
 {
-    bool is_python = ends_with_components(file, "py", '.') || !strncmp(file, "In[", 3);
+    bool is_python = ends_with_components(file, "py", '.') || text_starts_with(file, "In[");
     if (is_python && !strcmp(f->file, "<dynamic-code>")) /* cloudpickle dropped the file name */
         return true;
     if (f->in_binary && from_source)
@@ -40,7 +41,7 @@ size_t selection_add(struct recordings *all, const char *pattern, bool from_sour
                      const struct recorded_function **changed)
 {
     const char *name = last_component(pattern, ':');
-    const char *path = strncmp(pattern, "./", 2) ? pattern : pattern + 2;
+    const char *path = text_starts_with(pattern, "./") ? pattern + 2 : pattern;
     autofree char *file = name == pattern ? NULL : xstrndup(path, (size_t)(name - 1 - path));
     bool any_name = !strcmp(name, "*");
     size_t found = 0;
@@ -91,7 +92,7 @@ static bool names_recorded_file(const struct recordings *all, const char *text)
 
 int selection_explain(const struct recordings *all, const char *pattern, struct err *e)
 {
-    if (names_recorded_file(all, strncmp(pattern, "./", 2) ? pattern : pattern + 2))
+    if (names_recorded_file(all, text_starts_with(pattern, "./") ? pattern + 2 : pattern))
         return err_set(e, ERR_INVALID, "%.80s is a file; to select its functions, write '%.80s:*'",
                        pattern, pattern);
     const char *wanted = last_component(last_component(pattern, ':'), '.');

@@ -40,10 +40,7 @@ static int read_changes(const struct cli *c, const char *revision, json_t **ret,
 static void select_recorded(struct recordings *all, const json_t *patterns,
                             const struct recorded_function **changed, json_t *found)
 {
-    json_t *pattern;
-    size_t i;
-    json_array_foreach(patterns, i, pattern)
-    {
+    json_foreach_item(pattern, patterns) {
         if (selection_add(all, json_string_value(pattern), true, changed))
             json_array_append(found, pattern);
     }
@@ -53,10 +50,8 @@ static void select_recorded(struct recordings *all, const json_t *patterns,
 static json_t *select_added(struct recordings *all, const json_t *additions, bool has_query,
                             const struct recorded_function **changed)
 {
-    json_t *list = json_array(), *addition;
-    size_t i;
-    json_array_foreach(additions, i, addition)
-    {
+    json_t *list = json_array();
+    json_foreach_item(addition, additions) {
         const char *function = json_get_str(addition, "function", "");
         if (selection_add(all, function, true, changed))
             continue;
@@ -76,8 +71,7 @@ static int select_functions(const struct cli *c, struct recordings *all,
                             const struct recorded_function **changed, json_t *report, struct err *e)
 {
     autojson json_t *changes = NULL;
-    json_t *query = json_array(), *not_run = json_array(), *pattern;
-    size_t i;
+    json_t *query = json_array(), *not_run = json_array();
     json_object_set_new(report, "query", query);
     json_object_set_new(report, "not_run", not_run);
     json_object_set_new(report, "not_analyzed", json_array());
@@ -92,8 +86,7 @@ static int select_functions(const struct cli *c, struct recordings *all,
     int rc = read_changes(c, cli_value(c, "diff"), &changes, e);
     if (rc < 0)
         return rc;
-    json_array_foreach(json_object_get(changes, "functions"), i, pattern)
-    {
+    json_foreach_item(pattern, json_object_get(changes, "functions")) {
         bool ran = selection_add(all, json_string_value(pattern), true, changed);
         json_array_append(ran ? query : not_run, pattern);
     }

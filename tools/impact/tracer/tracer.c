@@ -351,7 +351,7 @@ static PyMethodDef methods[] = {
     {"on_return", FAST(on_return), "Callback for PY_RETURN and PY_YIELD."},
     {"on_throw", FAST(on_throw), "Callback for PY_THROW."},
     {"on_unwind", FAST(on_unwind), "Callback for PY_UNWIND."},
-    {NULL, NULL, 0, NULL},
+    {0},
 };
 
 static struct PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "_tracer", .m_size = -1,

@@ -274,7 +274,7 @@ static void send_reply(void *arg, json_t *reply)
     struct err e = {0};
     if (status_update_inventory(client->broker, &e) < 0) /* the request may have added slots */
         log_warn("cannot write the inventory", "reason", e.msg, NULL);
-    json_object_set_new(reply, "op", json_string("pool"));
+    json_set_str(reply, "op", "pool");
     broker_link_send(client->connection, reply);
 }
 

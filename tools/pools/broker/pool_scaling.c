@@ -1,6 +1,4 @@
 /* Attaches free GPUs of the pool while cells wait, and returns them when they have been idle. */
-#include <string.h>
-
 #include "base/log.h"
 #include "base/sys.h"
 #include "lease/residency.h"

@@ -383,6 +383,7 @@ static void swap_claims(struct pool *p)
             continue;
         p->table.devices[i].claim = p->plan.steps[i].claim;
         p->plan.steps[i].claim = before;
+        pool_device_note_user(&p->table.devices[i]);
     }
 }
 

@@ -12,16 +12,17 @@ json_t *pool_journal_encode(const struct pool_table *table, const char *const *u
     json_t *devices = json_array();
     for (size_t i = 0; i < table->count; i++) {
         const struct pool_device *d = &table->devices[i];
-        if (!d->claim.phase && !d->slot && !d->suspect_until_us)
+        if (!d->claim.phase && !d->slot && !d->suspect_until_us && !*d->last_user)
             continue;
         json_array_append_new(
             devices,
-            json_pack("{s:s,s:s,s:s,s:s,s:s,s:i,s:s,s:s,s:s,s:s,s:I,s:I}", "rack", urls[d->rack],
-                      "uri", d->block.uri, "kind", pool_kind_names[d->block.kind], "model",
-                      d->block.model, "identity", d->block.identity, "slot", d->slot, "phase",
-                      phases[d->claim.phase], "composition", d->claim.name, "user", d->claim.user,
-                      "holder", d->claim.holder, "expires_us", (json_int_t)d->claim.expires_us,
-                      "suspect_until_us", (json_int_t)d->suspect_until_us));
+            json_pack("{s:s,s:s,s:s,s:s,s:s,s:i,s:s,s:s,s:s,s:s,s:I,s:I,s:s}", "rack",
+                      urls[d->rack], "uri", d->block.uri, "kind", pool_kind_names[d->block.kind],
+                      "model", d->block.model, "identity", d->block.identity, "slot", d->slot,
+                      "phase", phases[d->claim.phase], "composition", d->claim.name, "user",
+                      d->claim.user, "holder", d->claim.holder, "expires_us",
+                      (json_int_t)d->claim.expires_us, "suspect_until_us",
+                      (json_int_t)d->suspect_until_us, "last_user", d->last_user));
     }
     return json_pack("{s:i,s:o}", "version", JOURNAL_VERSION, "devices", devices);
 }
@@ -53,6 +54,9 @@ static bool read_device(const json_t *entry, struct pool_device *d)
     d->slot = (int)slot;
     d->suspect_until_us = json_get_int(entry, "suspect_until_us", 0);
     claim->expires_us = json_get_int(entry, "expires_us", 0);
+    /* Earlier releases recorded only the user of the present claim. */
+    const char *claimant = kind == BLOCK_NVME ? json_get_str(entry, "user", "") : "";
+    snprintf(d->last_user, sizeof d->last_user, "%s", json_get_str(entry, "last_user", claimant));
     return read_text(entry, "model", d->block.model, sizeof d->block.model) &&
            read_text(entry, "identity", d->block.identity, sizeof d->block.identity) &&
            read_text(entry, "composition", claim->name, sizeof claim->name) &&

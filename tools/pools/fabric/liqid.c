@@ -328,7 +328,7 @@ static int enable_peer_to_peer(struct liqid *l, struct err *e)
             return 0;
         if (attempt == FABRIC_ATTEMPTS)
             return err_set(e, REFUSED, "%s leaves it off; see the Director's log", l->origin);
-        json_object_set_new(machine, "p2p", json_string("on"));
+        json_set_str(machine, "p2p", "on");
         rc = call(l, "POST", "machine/p2p", machine, NULL, e);
         if (rc < 0 && rc != REFUSED && !fabric_http_is_transient(rc))
             return rc;

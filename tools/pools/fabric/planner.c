@@ -9,7 +9,7 @@
 /* The order in which devices are chosen for a user. */
 enum tier {
     TIER_OWN,      /* contributed by the user */
-    TIER_RELEASED, /* freed by the user, whose kernel may still be bound to it */
+    TIER_RELEASED, /* last used by the user, whose kernel or data may still be on it */
     TIER_COMMON,   /* contributed by nobody */
     TIER_IN_USE,   /* attached for queued cells, or about to be released */
     TIER_BORROWED, /* contributed by another user */
@@ -37,6 +37,11 @@ static bool is_automatic(const struct claim *claim)
     return !strcmp(claim->name, POOL_AUTOMATIC);
 }
 
+static bool holds_others_data(const struct planner *p, const struct pool_device *d)
+{
+    return pool_device_is_private(p->table, d) && strcmp(d->last_user, p->claim.user) != 0;
+}
+
 static enum tier rank_device(const struct planner *p, const struct pool_device *d)
 {
     const struct claim *claim = &d->claim;
@@ -51,7 +56,7 @@ static enum tier rank_device(const struct planner *p, const struct pool_device *
                                                                                    : TIER_NEVER;
     if (is_own)
         return TIER_OWN;
-    if (is_users)
+    if (is_users || !strcmp(d->last_user, p->claim.user))
         return TIER_RELEASED;
     return *d->owner ? TIER_BORROWED : is_spare ? TIER_IN_USE : TIER_COMMON;
 }
@@ -142,7 +147,7 @@ static struct selection select_in_group(const struct planner *p, const struct po
             enum block_kind kind = d->block.kind;
             bool is_exempt = tier == TIER_OWN || tier == TIER_RECLAIM;
             if (!share_scope(d, &devices[anchor], scope) || (int)rank_device(p, d) != tier ||
-                !matches_model(d, s->model))
+                !matches_model(d, s->model) || holds_others_data(p, d))
                 continue;
             if (found.count[kind] == s->count[kind] || (!is_exempt && quota[kind] <= 0)) {
                 found.unused++;
@@ -271,6 +276,9 @@ static int assign_named_devices(const struct planner *p, const json_t *ids, stru
             rank_device(p, d) == TIER_NEVER)
             return err_set(e, ERR_LIMIT, "%s is not free (state: %s); see reitos pool list", d->id,
                            pool_device_state(d));
+        if (holds_others_data(p, d) && !p->request->caller.is_admin)
+            return err_set(e, ERR_LIMIT, "%s may hold data of %s; only root can hand it over",
+                           d->id, d->last_user);
         assign_device(p, (size_t)index);
     }
     return 0;

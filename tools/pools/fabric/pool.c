@@ -217,6 +217,7 @@ int pool_open(uv_loop_t *loop, const struct pool_conf *conf, const char *data, s
     struct pool *p = xcalloc(1, sizeof *p);
     p->loop = loop;
     p->timeout_us = conf->timeout_us;
+    p->table.shares_drives = conf->shares_drives;
     p->is_simulated = !strcmp(conf->urls, POOL_SIMULATED);
     p->journal_path = xasprintf("%s/pool%s.json", data, p->is_simulated ? "-simulated" : "");
     list_init(&p->queue);

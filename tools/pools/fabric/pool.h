@@ -26,6 +26,7 @@ struct pool_conf {
     const char *hook;           /* the site's program, or POOL_NO_HOOK; NULL: nvidia-smi drains */
     int64_t timeout_us;         /* of each step */
     bool peer_to_peer;          /* see struct fabric_conf */
+    bool shares_drives;         /* a drive may go to another user than its last one */
     bool has_real_gpus;         /* the host's are not simulated */
 };
 

@@ -123,7 +123,7 @@ static int cache_device(struct redfish *r, const json_t *block, const json_t *sy
         json_incref(device);
     else if ((rc = fetch_device(r, block, &device, e)) < 0)
         return rc;
-    json_object_set_new(device, "@reitos.block", json_string(etag));
+    json_set_str(device, "@reitos.block", etag);
     json_object_set_new(cache, redfish_id(block), device);
     return 0;
 }

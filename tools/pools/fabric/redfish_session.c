@@ -83,7 +83,7 @@ int redfish_get(struct redfish_session *s, const char *uri, json_t **ret, struct
             return rc;
     }
     if (r.etag)
-        json_object_set_new(r.body, "@odata.etag", json_string(r.etag));
+        json_set_str(r.body, "@odata.etag", r.etag);
     *ret = STEAL(r.body);
     return 0;
 }

@@ -14,7 +14,7 @@ static json_t *safe_string(const char *text)
     return value ? value : json_string(ascii);
 }
 
-static const char *explain_state(const struct pool_device *d)
+static const char *explain_state(const struct pool *p, const struct pool_device *d)
 {
     const struct block *b = &d->block;
     if (d->claim.phase == CLAIM_RELEASING)
@@ -23,6 +23,8 @@ static const char *explain_state(const struct pool_device *d)
         return "its rack does not report it";
     if (b->state == BLOCK_PARTIAL || b->state == BLOCK_UNAVAILABLE)
         return "the fabric reports a fault";
+    if (pool_device_is_free(d) && pool_device_is_private(&p->table, d))
+        return "not erased, so only for its last user";
     if (d->claim.phase || pool_device_is_free(d) || b->state == BLOCK_ELSEWHERE)
         return "";
     if (b->state != BLOCK_FREE)
@@ -41,7 +43,7 @@ static json_t *describe_device(const struct pool *p, const struct pool_device *d
     return json_pack("{s:s,s:s,s:s,s:i,s:s,s:s,s:s,s:s,s:s,s:s,s:s,s:s?,s:s?}", "id", d->id, "kind",
                      pool_kind_names[d->block.kind], "model", d->block.model, "rack",
                      (int)d->rack + 1, "zone", d->block.zone, "switch", d->block.pcie_switch,
-                     "state", pool_device_state(d), "note", explain_state(d), "owner", d->owner,
+                     "state", pool_device_state(d), "note", explain_state(p, d), "owner", d->owner,
                      "composition", claim->name, "user", claim->user, "expires",
                      is_attached && claim->expires_us ? sys_time_iso(claim->expires_us, expires)
                                                       : NULL,
@@ -70,7 +72,7 @@ static json_t *describe_ignored(const struct pool *p)
     for (size_t rack = 0; rack < p->table.racks; rack++)
         json_foreach_item(item, p->racks[rack].ignored) {
             json_t *entry = json_copy(item);
-            json_object_set_new(entry, "rack", json_integer((json_int_t)rack + 1));
+            json_set_int(entry, "rack", (json_int_t)rack + 1);
             json_array_append_new(all, entry);
         }
     return all;
@@ -109,7 +111,7 @@ json_t *report_snapshot(const struct pool *p, const struct pool_caller *caller)
             entry =
                 json_pack("{s:s,s:s,s:[]}", "name", claim->name, "user", claim->user, "devices");
             if (claim->expires_us)
-                json_object_set_new(entry, "ttl", json_integer(seconds > 0 ? seconds : 1));
+                json_set_int(entry, "ttl", seconds > 0 ? seconds : 1);
             json_object_set(by_name, claim->name, entry);
             json_array_append_new(compositions, entry);
         }

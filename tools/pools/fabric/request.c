@@ -78,7 +78,7 @@ static int check_composition(const json_t *entry, json_t *seen, struct err *e)
         return rc;
     if (json_object_get(seen, name))
         return err_set(e, ERR_INVALID, "%s is listed twice", name);
-    json_object_set_new(seen, name, json_true());
+    json_set_bool(seen, name, true);
     if (!user || strlen(user) >= POOL_NAME_SIZE)
         return err_set(e, ERR_INVALID, "the user of %s is not a user name", name);
     rc = check_devices(get_field(entry, "devices"), e);

@@ -81,6 +81,17 @@ bool pool_device_is_free(const struct pool_device *d)
            (b->kind != BLOCK_GPU || d->slot);
 }
 
+bool pool_device_is_private(const struct pool_table *t, const struct pool_device *d)
+{
+    return *d->last_user && !t->shares_drives;
+}
+
+void pool_device_note_user(struct pool_device *d)
+{
+    if (d->block.kind == BLOCK_NVME && d->claim.phase == CLAIM_ATTACHED)
+        memcpy(d->last_user, d->claim.user, sizeof d->last_user);
+}
+
 const char *pool_device_state(const struct pool_device *d)
 {
     static const char *const claimed[] = {[CLAIM_ATTACHING] = "attaching",

@@ -33,7 +33,8 @@ struct pool_device {
     size_t rack;
     struct block block;
     struct claim claim;
-    char owner[POOL_NAME_SIZE]; /* the user who contributed it; "": nobody */
+    char owner[POOL_NAME_SIZE];     /* the user who contributed it; "": nobody */
+    char last_user[POOL_NAME_SIZE]; /* of a drive: whose data it may hold; "": nobody's */
     int slot; /* of a GPU: its permanent position among the host's pool GPUs, from 1; 0: none */
     /* Until this wall-clock time, an attach whose outcome was unknown may still take effect. */
     int64_t suspect_until_us;
@@ -48,6 +49,7 @@ struct pool_device {
 
 struct pool_table {
     size_t count, racks;
+    bool shares_drives; /* see struct pool_conf */
     struct pool_device devices[POOL_DEVICES_MAX];
 };
 
@@ -60,6 +62,10 @@ int pool_table_find(const struct pool_table *t, const char *id); /* its index, o
 const struct claim *pool_table_composition(const struct pool_table *t, const char *name);
 bool pool_device_in(const struct pool_device *d, const char *composition);
 bool pool_device_is_free(const struct pool_device *d); /* this host can attach it now */
+/* Whether the device is a drive that only its last user may get. */
+bool pool_device_is_private(const struct pool_table *t, const struct pool_device *d);
+/* Makes the user of a committed claim the last user of a drive. */
+void pool_device_note_user(struct pool_device *d);
 const char *pool_device_state(const struct pool_device *d);
 /* 1 to 63 letters, digits, dots, dashes and underscores. */
 bool pool_name_valid(const char *name);

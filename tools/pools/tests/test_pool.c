@@ -225,6 +225,13 @@ static void test_journal_round_trip(void **state)
     autojson json_t *again = pool_journal_encode(&other_table, urls);
     assert_true(json_equal(journal, again));
     assert_int_equal(pool_journal_decode(journal, others, &other_table, NULL), ERR_CONFIG);
+
+    /* An earlier release's journal has no such field. */
+    json_foreach_item(entry, json_object_get(journal, "devices"))
+        assert_int_equal(json_object_del(entry, "last_user"), 0);
+    assert_int_equal(pool_journal_decode(journal, urls, &other_table, NULL), 0);
+    assert_string_equal(other_table.devices[6].last_user, "ada");
+    assert_string_equal(other_table.devices[4].last_user, "");
 }
 
 static void test_redfish_resources(void **state)

@@ -336,6 +336,8 @@ def test_cycles_leave_the_pool_unchanged_and_dry_runs_predict_them(lab, cycles):
     broker = lab.broker(fabric)
     client = lab.client(broker)
     client.call("compose", "standing", devices=["GPU5"])
+    client.call("compose", "a", devices=[name for name in fabric.blocks if name.startswith("NVMe")])
+    client.call("free", "a")  # the pool remembers the last user of a drive
 
     def observe():
         return (client.call("list"), client.status()["devices"], fabric.layout(), len(fabric.sessions),

@@ -146,6 +146,31 @@ def test_users_quotas_and_owners(lab):
 
 
 @needs_root
+def test_a_used_drive_goes_to_another_user_only_if_the_operator_allows_it(lab):
+    broker, uids = lab.broker(), (unused_uid(), unused_uid())
+    first = lab.client(broker, uids[0])
+    first.call("compose", "a", devices=["nvme1", "nvme2", "nvme3"])
+    first.call("free", "a")
+    broker.kill()
+    broker.start()
+    first, second, root = (lab.client(broker, uid) for uid in (*uids, 0))
+    assert second.ask("compose", "b", nvme=2).get("nearest") == {"gpu": 0, "nvme": 1}
+    assert f"data of {uids[0]}" in second.ask("compose", "b", devices=["nvme1"])["text"]
+    assert second.devices()["nvme1"]["note"] and not second.devices()["nvme0"]["note"]
+    assert first.call("compose", "a", nvme=1, dry_run=True)["steps"][0]["device"] != "nvme0"
+
+    handover = {"version": 1, "compositions": [{"name": "b", "user": str(uids[1]), "devices": ["nvme1"]}]}
+    assert second.ask("apply", snapshot=handover)["error"] == "LIMIT"
+    root.call("apply", snapshot=handover)
+    second.call("free", "b")
+    assert first.ask("compose", "a", devices=["nvme1"])["error"] == "LIMIT"
+
+    broker.kill()
+    broker.options["pool_share_drives"] = True
+    lab.client(broker.start(), uids[1]).call("compose", "b", nvme=4)
+
+
+@needs_root
 def test_composed_gpus_are_reserved_for_their_user(lab):
     broker, uids = lab.broker(pool_idle=0), (unused_uid(), unused_uid())
     owner, other = (lab.client(broker, uid) for uid in uids)

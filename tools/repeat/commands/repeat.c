@@ -1,6 +1,5 @@
 #include "repeat/commands/repeat.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -47,17 +46,14 @@ static json_t *ensure_object(json_t *parent, const char *key)
 
 static void mark_reused(json_t *cell, int reused)
 {
-    json_object_set_new(ensure_object(ensure_object(cell, "metadata"), "reitos"), "reused",
-                        json_boolean(reused));
+    json_set_bool(ensure_object(ensure_object(cell, "metadata"), "reitos"), "reused", reused);
 }
 
 /* Fills r->cells and returns their descriptions. */
 static json_t *collect_cells(struct repeat *r)
 {
-    json_t *descriptions = json_array(), *cell;
-    size_t i;
-    json_array_foreach(json_object_get(r->notebook, "cells"), i, cell)
-    {
+    json_t *descriptions = json_array();
+    json_foreach_item(cell, json_object_get(r->notebook, "cells")) {
         autofree char *source = NULL;
         if (!nbresume_cell(cell, &source))
             continue;
@@ -130,10 +126,7 @@ void repeat_set_seed(struct repeat *r, int64_t seed, bool deterministic)
 
 void repeat_mark_executed(json_t *notebook)
 {
-    json_t *cell;
-    size_t i;
-    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(notebook, "cells")) {
         if (!strcmp(json_get_str(cell, "cell_type", ""), "code"))
             mark_reused(cell, 0);
     }
@@ -163,12 +156,10 @@ static void restore_widgets(struct repeat *r, const json_t *result)
 static void reuse_cell(struct repeat *r, size_t index, const json_t *result)
 {
     json_t *cell = json_array_get(r->cells, index);
-    json_t *outputs = json_object_get(result, "outputs"), *output;
+    json_t *outputs = json_object_get(result, "outputs");
     autojson json_t *count = json_integer((json_int_t)index + 1);
     autofree char *source = nb_source(cell);
-    size_t i;
-    json_array_foreach(outputs, i, output)
-    {
+    json_foreach_item(output, outputs) {
         if (json_object_get(output, "execution_count"))
             json_object_set(output, "execution_count", count);
         if (r->log_output)
@@ -310,8 +301,8 @@ void repeat_prepare_kernel(struct repeat *r, json_t *env)
     json_object_set_new(
         env, "LD_PRELOAD",
         json_sprintf("%s%s%s", r->library, others ? ":" : "", others ? others : ""));
-    json_object_set_new(env, "REITOS_REPEAT_LAUNCHER", json_string(r->launcher));
-    json_object_set_new(r->job, "restarts", json_integer(r->kernels++));
+    json_set_str(env, "REITOS_REPEAT_LAUNCHER", r->launcher);
+    json_set_int(r->job, "restarts", r->kernels++);
     json_foreach_item(cell, r->cells)
         mark_reused(cell, 0);
     r->reused = 0;

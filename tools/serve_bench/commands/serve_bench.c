@@ -151,7 +151,7 @@ static int publish_report(const struct cli *c, const struct session *s, bool com
 {
     const struct bench *b = &s->options.bench;
     autojson json_t *report = report_json(b);
-    json_object_set_new(report, "complete", json_boolean(complete));
+    json_set_bool(report, "complete", complete);
     json_object_set(report, "notes", s->notes);
     if (c->json)
         cli_print_json(report);

@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "base/formats/number.h"
+#include "base/formats/text.h"
 
 #define SECOND_US INT64_C(1000000)
 #define NUMBER_MAX 100000000
@@ -200,8 +201,7 @@ static int read_named_values(const struct cli *c, const char *option, const char
     const char *text, *common = NULL;
     for (int n = 0; (text = cli_nth(c, option, n)); n++) {
         unsigned i = 0;
-        while (i < count &&
-               (strncmp(text, names[i], strlen(names[i])) || text[strlen(names[i])] != '='))
+        while (i < count && (!text_starts_with(text, names[i]) || text[strlen(names[i])] != '='))
             i++;
         if (i < count)
             ret[i] = text + strlen(names[i]) + 1;

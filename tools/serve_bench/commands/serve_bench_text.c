@@ -45,9 +45,7 @@ static json_t *format_tokens(json_t *peak, const char *mix, const char *name, js
     {
         json_object_set_new(row, key, format_number(tokens, key));
     }
-    json_object_set_new(
-        row, "counts",
-        json_string(json_get_bool(tokens, "estimated", 0) ? "estimated" : "reported"));
+    json_set_str(row, "counts", json_get_bool(tokens, "estimated", 0) ? "estimated" : "reported");
     return row;
 }
 

@@ -24,7 +24,7 @@ char *openai_reasoning_request(void)
 {
     autojson json_t *request = make_default_request(API_OPENAI_CHAT);
     json_object_del(request, "max_tokens");
-    json_object_set_new(request, OPENAI_REASONING_LIMIT, json_integer(OPENAI_DEFAULT_TOKENS));
+    json_set_int(request, OPENAI_REASONING_LIMIT, OPENAI_DEFAULT_TOKENS);
     return json_text(request);
 }
 
@@ -57,7 +57,7 @@ static void ask_for_stream(json_t *request)
 {
     if (!json_get_bool(request, "stream", 1))
         return;
-    json_object_set_new(request, "stream", json_true());
+    json_set_bool(request, "stream", true);
     if (!json_object_get(request, "stream_options"))
         json_object_set_new(request, "stream_options", json_pack("{s:b}", "include_usage", 1));
 }
@@ -83,7 +83,7 @@ int openai_build_body(enum serving_api api, const char *text, const char *model,
     if (!json_array_size(prompts) && (api == API_OPENAI_CHAT || !json_is_string(prompts)))
         return err_set(e, ERR_PARSE, "a request to this URL needs \"%s\"", keys[api]);
     ret->rows = count_prompts(prompts);
-    json_object_set_new(request, "model", json_string(model));
+    json_set_str(request, "model", model);
     if (api != API_OPENAI_EMBEDDINGS)
         ask_for_stream(request);
     /* The numbers are where two requests with different ones differ. */

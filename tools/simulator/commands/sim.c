@@ -251,10 +251,7 @@ static void print_carbon_notes(const struct job *j)
 
 static void print_carbon(const json_t *rows)
 {
-    const json_t *row;
-    size_t i;
-    json_array_foreach(rows, i, row)
-    {
+    json_foreach_item(row, rows) {
         const json_t *c = json_object_get(row, "carbon");
         double is = json_real_value(json_object_get(c, "g_per_kwh"));
         double was = json_real_value(json_object_get(c, "g_per_kwh_at_once"));
@@ -297,10 +294,7 @@ static void print_table(const struct cli *c, const json_t *rows, bool has_short)
                                                 {"fair", "FAIR", 1},
                                                 {"note", "NOTE", 0}};
     autojson json_t *shown = json_deep_copy(rows);
-    json_t *row;
-    size_t i;
-    json_array_foreach(shown, i, row)
-    {
+    json_foreach_item(row, shown) {
         const json_t *delays = json_object_get(row, "delay_s");
         if (!json_is_null(json_object_get(row, "gpu_hours_held")))
             set_text(row, "held", json_real_value(json_object_get(row, "gpu_hours_held")), 0, "");
@@ -386,11 +380,11 @@ static int run_one(struct job *j, const char *policy, int first, struct err *e)
         tell_refused(j, &r);
     json_t *row = row_of(j, &conf.sched, &r);
     json_array_append_new(j->rows, row);
-    json_object_set_new(row, "suspensions", json_integer((json_int_t)r.suspensions));
+    json_set_int(row, "suspensions", (json_int_t)r.suspensions);
     if (j->model.host_idle)
-        json_object_set_new(row, "host_starts", json_integer((json_int_t)r.host_starts));
+        json_set_int(row, "host_starts", (json_int_t)r.host_starts);
     if (j->gpu_memory)
-        json_object_set_new(row, "evictions", json_integer((json_int_t)r.evictions));
+        json_set_int(row, "evictions", (json_int_t)r.evictions);
     if (j->carbon)
         json_object_set_new(row, "carbon", carbon_row(j, &r));
     if (j->out)
@@ -479,10 +473,7 @@ static int run_live(struct job *j, struct err *e)
 static int write_summary(const struct job *j, struct err *e)
 {
     autojson json_t *rows = json_deep_copy(j->rows);
-    json_t *row;
-    size_t i;
-    json_array_foreach(rows, i, row)
-    {
+    json_foreach_item(row, rows) {
         json_object_del(row, "wall_s");
         json_object_del(row, "decision_us");
     }

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
 #include "cli/core/ask.h"
@@ -50,12 +51,10 @@ int simlive_daemon(const struct cli *c, struct sched_conf *ret, struct sched_siz
                    ? err_set(e, rc,
                              "--live: no daemon is running; start reitosd --simulated-devices 4")
                    : rc;
-    const json_t *devices = json_object_get(answer, "devices"), *device;
+    const json_t *devices = json_object_get(answer, "devices");
     const struct sched_policy *policy = sched_policy(json_get_str(answer, "policy", ""));
-    size_t i;
-    json_array_foreach(devices, i, device)
-    {
-        if (strncmp(json_get_str(device, "id", ""), "sim:", 4) != 0)
+    json_foreach_item(device, devices) {
+        if (!text_starts_with(json_get_str(device, "id", ""), "sim:"))
             return err_set(e, ERR_INVALID,
                            "--live: the daemon manages real GPUs; use --simulated-devices");
     }

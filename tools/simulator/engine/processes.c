@@ -32,7 +32,8 @@ int64_t processes_offload(struct processes *all, uint32_t kernel, uint32_t keep)
         return -1;
     uint32_t before = p->offloaded, missing = p->share - MIN(keep, p->share);
     p->offloaded = MAX(before, MIN(missing, p->share - context));
-    return processes_copy_time(all, p->offloaded - before);
+    p->copy_us = processes_copy_time(all, p->offloaded - before);
+    return p->copy_us;
 }
 
 uint64_t processes_home_devices(const struct processes *all, uint32_t kernel,
@@ -52,7 +53,7 @@ static uint64_t device_load(const struct processes *all, uint32_t device)
     for (const struct process *p = all->items; p < all->items + all->count; p++) {
         cells += p->awaited >> device & 1;
         if (p->place == PROCESS_RESIDENT && p->devices >> device & 1)
-            memory += p->share ? p->share - p->offloaded : SCHED_WHOLE;
+            memory += SCHED_WHOLE / 32 + (p->share ? p->share - p->offloaded : SCHED_WHOLE);
         if (p->place == PROCESS_SUSPENDED && p->awaited >> device & 1)
             memory += p->share;
     }
@@ -147,7 +148,7 @@ static int64_t start_cost(const struct processes *all, const struct process *p,
     if (share && p->place == PROCESS_SWAPPED)
         return c->warm + processes_handover(all, p->share) / 3;
     if (share || a->how == SCHED_WARM)
-        return c->warm + processes_copy_time(all, p->offloaded);
+        return c->warm + MAX(processes_copy_time(all, p->offloaded) - all->overlap_us, 0);
     if (p->cell && costs_can_checkpoint(&all->conf->model, p->cell))
         return c->restore; /* the driver moves it to other GPUs */
     return new_process;

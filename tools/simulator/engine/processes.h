@@ -23,6 +23,7 @@ struct process {
     uint32_t offloaded;   /* of `share`, while it is resident */
     bool is_pausing;      /* its cell is to pause, and the scheduler awaits the answer */
     int64_t swapped;      /* bytes of host memory */
+    int64_t copy_us;      /* the duration of its latest offloading */
     int64_t evicted_at; /* when the eviction or offloading in progress is over; 0: there is none */
 };
 
@@ -32,6 +33,7 @@ struct processes {
     struct host *hosts;    /* by node */
     uint32_t count;        /* of items */
     uint64_t boots;
+    int64_t overlap_us; /* of an offloading that ends now, during which others could prefetch */
 };
 
 /* Returns the time to swap this share of a GPU out and back in. */

@@ -412,12 +412,14 @@ static void finish_eviction(struct sim *s, uint32_t cell)
     if (p->evicted_at != s->now) /* it has been given its GPU again, or closed */
         return;
     p->evicted_at = 0;
+    s->processes.overlap_us = p->place == PROCESS_RESIDENT ? p->copy_us : 0;
     if (p->is_pausing)
         finish_pause(s, cell);
     else if (p->place == PROCESS_RESIDENT)
         sched_shrink(s->sched, s->now, kernel_for(s, cell), p->share - p->offloaded);
     else
         sched_left(s->sched, s->now, kernel_for(s, cell));
+    s->processes.overlap_us = 0;
 }
 
 static void fail_pause(struct sim *s, uint32_t cell)

@@ -1,11 +1,12 @@
 #include "simulator/engine/stats.h"
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 
 static int by_value(const void *a, const void *b)
 {
     const int64_t *x = a, *y = b;
-    return (*x > *y) - (*x < *y);
+    return COMPARE(*x, *y);
 }
 
 int64_t *stats_delays(const struct trace *t, const struct sim_result *r, size_t *ret_n)
@@ -33,8 +34,7 @@ struct person {
 static int by_use(const void *a, const void *b)
 {
     const struct person *x = a, *y = b;
-    return x->used != y->used ? (x->used > y->used) - (x->used < y->used)
-                              : (x->delay > y->delay) - (x->delay < y->delay);
+    return x->used != y->used ? COMPARE(x->used, y->used) : COMPARE(x->delay, y->delay);
 }
 
 static void compare_users(const struct trace *t, const struct sim_result *r, struct stats *ret)

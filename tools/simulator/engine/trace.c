@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/files/input.h"
+#include "base/formats/number.h"
 #include "base/formats/timestamp.h"
 #include "simulator/engine/trace_format.h"
 #include "simulator/engine/trace_nvidia_smi.h"
@@ -240,7 +241,7 @@ int trace_load_nodes(const char *path, struct sched_size **ret, uint32_t *ret_n,
 static int by_number(const void *a, const void *b)
 {
     const uint32_t *x = a, *y = b;
-    return (*x > *y) - (*x < *y);
+    return COMPARE(*x, *y);
 }
 
 /* Sessions become numbers from 0. */
@@ -265,8 +266,7 @@ static void number_sessions(struct trace *t)
 static int by_start(const void *a, const void *b)
 {
     const struct trace_cell *x = a, *y = b;
-    return x->start != y->start ? (x->start > y->start) - (x->start < y->start)
-                                : (x->next > y->next) - (x->next < y->next);
+    return x->start != y->start ? COMPARE(x->start, y->start) : COMPARE(x->next, y->next);
 }
 
 static void sort(struct trace *t)

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 
 struct trace_session {
     int64_t order; /* the identifier if it is a number; others follow in order of appearance */
@@ -79,7 +80,7 @@ void trace_builder_note(struct trace_builder *b, const char *note)
 static int by_session_order(const void *a, const void *b)
 {
     const struct trace_session *x = a, *y = b;
-    return (x->order > y->order) - (x->order < y->order);
+    return COMPARE(x->order, y->order);
 }
 
 /* Numbers the sessions by identifier and moves the identifiers to the trace. */

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
 #include "base/formats/text.h"
 #include "simulator/engine/trace_format.h"
 
@@ -47,7 +48,7 @@ static bool is_other_output(const struct table *t)
     for (int i = 0; i < table_column_count(t); i++) {
         const char *text = table_column_name(t, i);
         bool is_timestamp = strlen(text) == 23 && text[4] == '/' && text[19] == '.';
-        if (is_timestamp || !strncmp(text, "NVIDIA-SMI", 10))
+        if (is_timestamp || text_starts_with(text, "NVIDIA-SMI"))
             return true;
     }
     return false;
@@ -199,16 +200,16 @@ static int compare_samples(const void *left, const void *right)
 {
     const struct sample *a = left, *b = right;
     if (a->gpu != b->gpu)
-        return a->gpu < b->gpu ? -1 : 1;
-    return (a->time > b->time) - (a->time < b->time);
+        return COMPARE(a->gpu, b->gpu);
+    return COMPARE(a->time, b->time);
 }
 
 static int compare_rows(const void *left, const void *right)
 {
     const struct sample *a = left, *b = right;
     if (a->gpu != b->gpu)
-        return a->gpu < b->gpu ? -1 : 1;
-    return (a->row > b->row) - (a->row < b->row);
+        return COMPARE(a->gpu, b->gpu);
+    return COMPARE(a->row, b->row);
 }
 
 /* Sorts the samples of each GPU, and counts the neighbours whose rows and times differ in order. */

@@ -175,13 +175,13 @@ static bool add_resource(char *item, struct resources *sum)
         return false;
     *value++ = 0;
     const char *name = item + strspn(item, " ");
-    name += strncmp(name, "gres/", 5) ? 0 : 5;
+    name += text_starts_with(name, "gres/") ? 5 : 0;
     if (!strcmp(name, "mem"))
         return number_bytes(value, &sum->bytes) == 0;
     int64_t count, *total = NULL;
     if (!strcmp(name, "gpu"))
         total = &sum->gpus;
-    else if (!strncmp(name, "gpu:", 4))
+    else if (text_starts_with(name, "gpu:"))
         total = &sum->typed_gpus;
     else if (!strcmp(name, "cpu"))
         total = &sum->cores;

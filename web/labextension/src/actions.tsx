@@ -150,24 +150,8 @@ export async function showStatus(kernel: Kernel.IKernelConnection): Promise<void
   await showText('Save status', await runMagic(kernel, 'status'));
 }
 
-/** From *Release* to the next cell. Such a kernel may still look idle, but a query would wake it again. */
-export const released = new WeakSet<Kernel.IKernelConnection>();
-
 export async function releaseGpu(kernel: Kernel.IKernelConnection): Promise<void> {
-  const output = runMagic(kernel, 'release');
-  const endAtNextCell = (_: unknown, { direction, msg }: Kernel.IAnyMessageArgs) => {
-    if (direction !== 'send' || msg.header.msg_type !== 'execute_request') return;
-    released.delete(kernel);
-    kernel.anyMessage.disconnect(endAtNextCell);
-  };
-  released.add(kernel);
-  kernel.anyMessage.connect(endAtNextCell);
-  try {
-    announce('Release', await output);
-  } catch (error) {
-    released.delete(kernel);
-    throw error;
-  }
+  announce('Release', await runMagic(kernel, 'release'));
 }
 
 export async function releaseResources(kernel: Kernel.IKernelConnection): Promise<void> {

@@ -2,11 +2,11 @@
 import { Notification } from '@jupyterlab/apputils';
 import { CodeCell } from '@jupyterlab/cells';
 import { NotebookActions, type NotebookPanel } from '@jupyterlab/notebook';
-import { KernelMessage } from '@jupyterlab/services';
+import { type Kernel, KernelMessage } from '@jupyterlab/services';
 import { Debouncer } from '@lumino/polling';
 
-import { plural } from '../../common/format';
-import { confirmPlan, NOTICE_MS, showText, released } from './actions';
+import { errorMessage, plural } from '../../common/format';
+import { confirmPlan, NOTICE_MS, runMagic, showText } from './actions';
 import { type KernelStatus, requestKernel } from './api';
 import type { StatusMonitor } from './monitor';
 
@@ -24,12 +24,15 @@ interface UndoTarget {
 
 interface StaleReply {
   status: string;
+  ename?: string;
   evalue?: string;
   /** A large save is in progress, and the lists are empty. */
   pending?: boolean;
   stale?: { id: string; cause: string; reason: string }[];
   /** The cells to run, in order. */
   run?: string[];
+  /** The version to which the kernel must return before they run. */
+  rewind?: { version: number; text: string } | null;
   /** A line of text for each of them. */
   plan?: string[];
   /** A sentence on how long they took last time. */
@@ -39,8 +42,8 @@ interface StaleReply {
   undo?: UndoTarget | null;
 }
 
-function describePlan({ plan = [], duration, differences = [] }: StaleReply): string {
-  const total = duration ? [duration, ''] : [];
+function describePlan({ rewind, plan = [], duration, differences = [] }: StaleReply): string {
+  const total = [rewind?.text, duration].flatMap(text => text ? [text, ''] : []);
   const warning = differences.length ? ['', 'The result will differ from a clean run:', ...differences] : [];
   return [...total, ...plan, ...warning].join('\n');
 }
@@ -87,17 +90,36 @@ export class StaleCells {
         const ids = reply.run ?? [];
         const next = this.cells.find(cell => cell.model.id === ids[0]);
         if (!next) return announceOutcome(count, reply);
-        if (!approved.has(ids[0])) {
+        if (reply.rewind || !approved.has(ids[0])) {
           const title = `Run ${plural(ids.length, count ? 'more cell' : 'cell')}?`;
           if (!(await confirmPlan(title, describePlan(reply)))) return;
           ids.forEach(id => approved.add(id));
         }
+        if (reply.rewind && !(await this.rewind(reply.rewind.version))) continue;
         if (!(await NotebookActions.runCells(this.panel.content, [next], this.panel.sessionContext))) return;
       }
       throw new Error('Some cells keep making each other stale. Run %reitos stale to see why.');
     } finally {
       this.running = false;
     }
+  }
+
+  /** Returns whether the kernel is at that version now. If not, its next plan rebuilds the values instead. */
+  private async rewind(version: number): Promise<boolean> {
+    try {
+      const output = await runMagic(this.kernel, 'stale', '--rewind', String(version));
+      Notification.info(output, { autoClose: 3 * NOTICE_MS });
+      return true;
+    } catch (error) {
+      Notification.warning(errorMessage(error), { autoClose: 3 * NOTICE_MS });
+      return false;
+    }
+  }
+
+  private get kernel(): Kernel.IKernelConnection {
+    const kernel = this.panel.sessionContext.session?.kernel;
+    if (!kernel) throw new Error('The notebook has no kernel.');
+    return kernel;
   }
 
   private get cells(): CodeCell[] {
@@ -120,24 +142,26 @@ export class StaleCells {
     throw new Error('The kernel is still saving. Try again when it has finished.');
   }
 
-  private async query(): Promise<StaleReply> {
-    const kernel = this.panel.sessionContext.session?.kernel;
-    if (!kernel) throw new Error('The notebook has no kernel.');
+  /** With `noWake`, a kernel that sleeps or is about to is left alone, and the reply is pending. */
+  private async query(noWake = false): Promise<StaleReply> {
+    const { kernel } = this;
     // JupyterLab's types admit only the standard messages.
     const message = KernelMessage.createMessage<KernelMessage.IInfoRequestMsg>({
       msgType: 'reitos_stale_request' as 'kernel_info_request',
       channel: 'shell',
       session: kernel.clientId,
       username: kernel.username,
+      metadata: { reitos_no_wake: noWake },
       content: { cells: this.describeCells() } as never
     });
     const reply = (await kernel.sendShellMessage(message, true).done).content as StaleReply;
+    if (reply.ename === 'KernelAsleep') return { ...reply, pending: true };
     this.undoTarget = reply.undo;
     if (!reply.pending && !this.panel.isDisposed) this.showMarks(reply.stale);
     return reply;
   }
 
-  /** Queries only after a change, and never a sleeping kernel: any message would wake it. */
+  /** Queries only after a change. The user has not asked for this, so it must not wake the kernel. */
   private async updateMarks(): Promise<void> {
     const { panel, kernel, status } = this.monitor;
     if (panel !== this.panel || this.running || kernel?.status !== 'idle' || !status?.report || !status.versions) return;
@@ -145,8 +169,9 @@ export class StaleCells {
     if (subject === this.markedFor) return;
     this.markedFor = subject;
     try {
-      const { state } = await requestKernel<KernelStatus>(kernel.id, 'status');
-      if (state !== 'idle' || released.has(kernel) || (await this.query()).pending) this.markedFor = '';
+      const { state, report } = await requestKernel<KernelStatus>(kernel.id, 'status');
+      // A slow save yields to any request, so asking at each poll would keep it from ending.
+      if (state !== 'idle' || report?.capturing || (await this.query(true)).pending) this.markedFor = '';
     } catch (error) {
       this.markedFor = ''; // the kernel or daemon is restarting; the next poll retries
       console.warn('REITOS: cannot find stale cells', error);

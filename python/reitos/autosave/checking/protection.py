@@ -207,6 +207,12 @@ class Protection:
 
     # ---- missing savepoints ----
 
+    @property
+    def obstacle(self) -> str:
+        """Why the work since the last savepoint is unsaved. A process that it waits for may save itself."""
+        why = self._execution.obstacle
+        return why if why and code_of(why) not in WAIT_CODES else ""
+
     def _is_before_training(self) -> bool:
         """Returns whether a script seems to be in its set-up. Unlike a cell, it cannot withdraw a warning."""
         if not self._is_script or self._rebuilding.has_saved_training or self._activity.is_in_loop():

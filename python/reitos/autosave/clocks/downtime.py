@@ -162,7 +162,7 @@ class Downtime:
             notices.append(message("downtime-skipped", pause=pause, names=abridged(sorted(moved))))
         if clocks:
             notices.append(message("clock-ran-on", clocks=", ".join(sorted(clocks)), pause=pause,
-                                   names=abridged(sorted(kept)) if kept else "a time that was not moved"))
+                                   names=abridged(sorted(kept)) if kept else "a fixed or saved time"))
         return notices
 
 

@@ -3,59 +3,60 @@
 The record is a file in the savepoint's undo log, so it says nothing about any later savepoint. It *holds* while
 the code, the arguments and the changed inputs are as they were. If it is missing or damaged, as on a host
 without that log, nothing counts as accepted.
+
+A second file in that log has digests of the lines that plans have shown, which limit what `--apply` accepts.
+Without the log, that file lies in the folder of the run's logs. A fork uses the folder of its original.
 """
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import sys
+from collections.abc import Collection
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from reitos.autosave.files.inputs import arguments, recorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
+from reitos.autosave.planning.report import digest
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.resources import job_values
 from reitos.state.process import modules
 
 NAME = "accepted"
+SHOWN = "shown"
 READ_BYTES_MAX = 1 << 20  # a larger file is known by its size and time
 EFFECTS = Kind.SETTING, Kind.VARIABLE  # such lines follow from the others, or from a notebook's later cells
 
 
-def _digest(value: object) -> str:
-    return hashlib.sha256(ascii(value).encode()).hexdigest()[:16]
-
-
 def _digest_command(source: str) -> str:
-    return _digest([source, job_values.generalize_arguments(arguments.given.words, job_values.present())])
+    return digest([source, job_values.generalize_arguments(arguments.given.words, job_values.present())])
 
 
 def _digest_input(name: str) -> str:
     """Returns a digest of the present state of a file, a folder or a "$VARIABLE"."""
     if name.startswith("$"):
-        return _digest(recorder.inherited().get(name[1:]))
+        return digest(recorder.inherited().get(name[1:]))
     try:
         if os.path.isdir(name):
-            return _digest(sorted(os.listdir(name)))
+            return digest(sorted(os.listdir(name)))
         status = os.stat(name)
         if status.st_size > READ_BYTES_MAX:
-            return _digest([status.st_size, status.st_mtime_ns])
-        return _digest(Path(name).read_bytes())
+            return digest([status.st_size, status.st_mtime_ns])
+        return digest(Path(name).read_bytes())
     except OSError as error:  # a deleted file can be accepted too
-        return _digest(error.errno)
+        return digest(error.errno)
 
 
 def _digest_line(change: Change) -> str:
     if change.is_unavoidable:  # its note names the files
-        return _digest(str(change.note))
+        return digest(str(change.note))
     if change.kind in EFFECTS:
         return "effect"
-    return _digest([change.kind.value, change.name])
+    return digest([change.kind.value, change.name])
 
 
 def _list_questions(plan: ChangePlan) -> set[str]:
@@ -74,7 +75,7 @@ class Acceptance:
         """Returns whether nothing has changed since, as far as that is known before the savepoint is loaded."""
         if self.command != _digest_command(source):
             return False
-        return all(_digest_input(name) == digest for name, digest in self.inputs.items())
+        return all(_digest_input(name) == known for name, known in self.inputs.items())
 
     def covers(self, plan: ChangePlan) -> bool:
         """Returns whether each line that needs consent was accepted."""
@@ -112,3 +113,31 @@ def store(plan: ChangePlan, cell: RunningCell, autosave: Autosave, has_accepted:
             Path(folder, NAME).write_text(json.dumps(asdict(accepted)))
     except OSError:
         cell.notices.log_error("cannot store the accepted plan")
+
+
+def _locate_shown(cell: RunningCell, autosave: Autosave) -> Path:
+    if point := autosave.fork:  # it has no history of its own yet
+        return Path(point.logs, f".{SHOWN}-{digest([autosave.version, point.own_name])}")
+    if folder := cell.files.find_log(autosave.undo_log):
+        return Path(folder, SHOWN)
+    return Path(cell.files.lineage_folder(), f".{SHOWN}-{autosave.version}")
+
+
+def update_shown(cell: RunningCell, autosave: Autosave, digests: Collection[str] = ()) -> set[str] | None:
+    """Adds the digests of a plan that is being shown, and returns all that this savepoint has.
+
+    Returns None if they cannot be read or written. `--apply` then accepts any plan, or no run could continue.
+    """
+    path = _locate_shown(cell, autosave)
+    try:
+        with cell.files.unobserved():
+            if digests:
+                os.makedirs(path.parent, 0o700, exist_ok=True)
+                with path.open("a") as file:
+                    file.writelines(f"{each}\n" for each in digests)
+            return set(path.read_text().split())
+    except FileNotFoundError:
+        return set()
+    except OSError:
+        cell.notices.log_error("cannot record the shown plan")
+        return None

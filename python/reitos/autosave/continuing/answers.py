@@ -73,9 +73,16 @@ def require(plan: ChangePlan, cell: RunningCell, autosave: Autosave, command: Co
             plan.add(Change(Kind.FILE, "files", Verdict.CONFIRM, note=message("changed-since-accepted")))
             accepts = False
     _add_late_checks(plan, cell, autosave)
+    seen = None
+    if continue_options.has_just_accepted() and not shown_id and continue_options.CHANGED_PLAN not in words:
+        seen = acceptance.update_shown(cell, autosave)
     answer = consent.Answer(accepts, shown_id, is_shared=plan.has_programs or cell.host.is_script,
-                            is_dry_run=command.dry_run, words=words)
-    consent.require(plan, answer, cell.execution.gather, quote)
+                            is_dry_run=command.dry_run, words=words, seen=seen)
+    try:
+        consent.require(plan, answer, cell.execution.gather, quote)
+    except consent.PlanStopped as stopped:
+        acceptance.update_shown(cell, autosave, stopped.digests)
+        raise
     # The run continues, so record what was accepted. The callback below outlives the plan, and these copies
     # keep none of the program's objects alive.
     copies = [report.read_change(report.record_change(each)) for each in plan.changes]

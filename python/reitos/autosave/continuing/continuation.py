@@ -201,7 +201,7 @@ class _Present:
 
 
 @contextlib.contextmanager
-def _undone_on_failure(checkout: Checkout) -> Iterator[_Present]:
+def undone_on_failure(checkout: Checkout) -> Iterator[_Present]:
     """Puts the present variables back if the block raises an exception."""
     present = _Present(checkout)
     try:
@@ -215,10 +215,10 @@ def _undone_on_failure(checkout: Checkout) -> Iterator[_Present]:
 
 @contextlib.contextmanager
 def merging(checkout: Checkout, later: LaterChanges) -> Iterator[_Present]:
-    """As _undone_on_failure(), around a load that keeps the later changes."""
+    """As undone_on_failure(), around a load that keeps the later changes."""
     try:
         later.prepare()
-        with _undone_on_failure(checkout) as present:
+        with undone_on_failure(checkout) as present:
             if later.runs_cells:  # they may change any of the present objects
                 present.free_saved()
             yield present
@@ -259,12 +259,12 @@ class _Attempt:
         if self._autosave.fork:
             self._make_fork_plan(present, self._autosave.fork)
             return
-        file_guard.check_newer_work(self._plan, cell.execution, self._autosave)
+        file_guard.check_newer_work(self._plan, cell, self._autosave)
         self._load()
         written = self._running.written
         if written and not self._command.dry_run:
             self._recover_files(written)
-        file_guard.check_outputs(self._plan, cell, written, self._has_waited)
+        file_guard.check_outputs(self._plan, cell, self._autosave, written, self._has_waited)
         inputs = cell.inputs.draft(self._running.inputs, written, self._plan, cell.execution.gather)
         if self._running.legacy:
             self._resume_legacy(self._running.legacy, present)
@@ -387,7 +387,7 @@ class _Attempt:
             self._notes += self._downtime.skip(cell.resumption.position, is_edited=is_edited)
         if self._downtime.has_moved:
             saver.state.note_code(None)  # the cell's code does not show these changes
-        cell.rehearsals.inherited = running.checked_classes
+        cell.rehearsals.on_continued(running.checked_classes)
         saver.coalescer.note_continued(running.includes)
         self._notes += report.describe_applied(self._plan)  # last, so it hides no warning
         output.begin(self._autosave, running.transcript, self._notes)
@@ -395,7 +395,8 @@ class _Attempt:
         edits = [change for change in self._plan.changes if not change.is_unavoidable]
         cell.has_edits = bool(edits or cell.applied_changes)
         has_changes = cell.has_edits or bool(cell.execution.inexact)
-        self._verifier.note_changes(edits, cell.applied_changes)
+        self._verifier.note_changes(edits, cell.applied_changes,
+                                    self._corrections.are_ahead and not self.later.applied)
         if not self._fork:  # it repeats no step of its own
             cell.witness.verify(self._verifier, output, running.witnessed, has_changes)
         return running.work

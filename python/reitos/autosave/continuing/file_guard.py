@@ -22,8 +22,8 @@ from reitos.autosave.files.checks import evidence, newer_work
 from reitos.autosave.files.rewind import list_files
 from reitos.autosave.files.stored import Written
 from reitos.autosave.frames import call_stack
+from reitos.autosave.records.ladder import LITTLE_WORK_S
 from reitos.autosave.saving.running_cell import RunningCell
-from reitos.autosave.saving.timeline.execution import Execution
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.continue_options import APPLY, CHANGED_OUTPUTS, INEXACT, KEEP_FILES, chosen
 from reitos.state.objects import open_files
@@ -45,14 +45,16 @@ def check_exactness(plan: ChangePlan, why: str | None) -> None:
                         notice=message("results-may-differ", why=why), words=(INEXACT,), is_unavoidable=True))
 
 
-def check_newer_work(plan: ChangePlan, execution: Execution, autosave: Autosave) -> None:
+def check_newer_work(plan: ChangePlan, cell: RunningCell, autosave: Autosave) -> None:
     """Adds a line if continuing would displace newer work. To go back is to ask for just that."""
     from reitos.autosave.planning.changes import Change, Kind, Verdict
     if autosave.is_earlier:
         return
-    if newer := newer_work.find(autosave.undo_log, execution.files, execution.gather):
+    if newer := newer_work.find(autosave.undo_log, cell.execution.files, cell.execution.gather):
+        # Such a script has started again, and gets here through the `--from` that its notice has offered.
+        offered = [APPLY] if newer.supersedes and cell.host.is_script else []
         plan.add(Change(Kind.FILE, "newer files", Verdict.CONFIRM, note=newer.describe(autosave.time),
-                        words=newer_work.WORDS, is_unavoidable=True))
+                        words=(*newer_work.WORDS, *offered), is_unavoidable=True))
 
 
 def has_started_ranks(cell: RunningCell) -> bool:
@@ -60,7 +62,8 @@ def has_started_ranks(cell: RunningCell) -> bool:
     return cell.files.ranks is not None and cell.execution.gather is evidence.alone
 
 
-def check_outputs(plan: ChangePlan, cell: RunningCell, written: Written | None, has_waited: bool) -> None:
+def check_outputs(plan: ChangePlan, cell: RunningCell, autosave: Autosave, written: Written | None,
+                  has_waited: bool) -> None:
     """Adds lines for the earlier outputs that were replaced or erased.
 
     has_waited: the savepoint was taken while a command ran.
@@ -77,7 +80,8 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: Written | None, 
     assert open_files.reopening is not None
     if APPLY in chosen():
         written = rewritten.leave_out(files.find_log(written.log), written)
-    found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
+    found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, autosave.is_earlier,
+                                  gather)
     cell.execution.changed_outputs = {*found.replaced, *found.erased, *found.old_checkpoints}
     if found.old_checkpoints:
         notice = message("checkpoints-deleted", files=list_files(found.old_checkpoints))
@@ -118,6 +122,9 @@ def poll_unsaved_time(cell: RunningCell) -> None:
         cell.schedule.skips_interval = True
         cell.poll()
     obstacle = execution.obstacle
+    unsaved_s = execution.work.read() - execution.saved_work
+    if code_of(obstacle) == "continuing-loses" and unsaved_s < 2 * LITTLE_WORK_S:
+        return  # the run keeps its savepoint on purpose, and soon takes the next (saving/gaps/service.py)
     is_blocked = obstacle is not None and code_of(obstacle) not in PASSING_CODES
     is_due = execution.work.is_counted and cell.schedule.is_own_time()  # a job's first rank keeps its time
     if (is_due or is_blocked) and _waits_for_saving_children(cell):  # their savepoints hold the newer work

@@ -6,7 +6,7 @@ open, and those that the cell names. If anything fails, the version has no recor
 mean that the cell may have written anything.
 
 The record has up to three keys, which state/restoring/recompute_risks.py reads: `written` lists paths, `inputs`
-has the size and time of each file that was only read, and `incomplete` says that `written` may lack some.
+has the size and time of each file that was only read, and `incomplete` says that either may lack some.
 """
 
 from __future__ import annotations
@@ -67,7 +67,8 @@ class FileRecorder:
     def _examine(self, roots: list[object], is_plain: bool) -> dict[str, Any]:
         """Returns the record. Call it once for each cell, since it compares the descriptors."""
         written = {*self.files.written_paths(), *named_files.writable_maps(roots)}
-        possible_inputs = {*named_files.find(roots)[0], *self.activity.read_paths()}
+        reads = self.activity.read_paths()  # effects.c stops noting them at PATHS_MAX
+        possible_inputs = {*named_files.find(roots)[0], *reads}
         if not is_plain:
             written.update(self._outputs.find_changed())
             self._outputs.mark()
@@ -79,11 +80,12 @@ class FileRecorder:
         outputs = list(itertools.islice(filter(self._is_users, sorted(written)), PATHS_MAX + 1))
         if outputs:
             record["written"] = [_storable(path) for path in outputs[:PATHS_MAX]]
-        if len(outputs) > PATHS_MAX or self.is_continued or not self.files.is_list_complete():
-            record["incomplete"] = True
         if inputs := regular_files(filter(self._is_users, possible_inputs - written)):
             listed = sorted(inputs)[:PATHS_MAX]
             record["inputs"] = {_storable(path): self._signature(inputs[path]) for path in listed}
+        is_cut = len(reads) >= PATHS_MAX or max(len(outputs), len(inputs)) > PATHS_MAX
+        if is_cut or self.is_continued or not self.files.is_list_complete():
+            record["incomplete"] = True
         return record
 
     def _signature(self, status: os.stat_result) -> list[int]:

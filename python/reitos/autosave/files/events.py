@@ -20,7 +20,9 @@ from reitos import _state
 from reitos.state.common.user_code import Owner, is_users_frame, owner_of_file
 
 EXITS = {"kill", "_exit", "abort", "raise_signal"}
-EXIT_CALL = re.compile(rf"\b({'|'.join(EXITS)})\(")
+# Neither child.kill() nor os.kill(child.pid, ...) ends this process.
+EXIT_CALL = re.compile(r"\b(_exit|abort|raise_signal)\(|((?<![\w.])|\bos\.)kill\((?![\w.]+\.pid\b)"
+                       r"|\bkill\(.*getpid|Process\(((os\.)?getpid\(\))?\)\.kill\(")
 LINES_TO_EXIT = 4
 
 WRITE, NAME, REMOVE, RENAME, CONNECT = "write", "name", "remove", "rename", "connect"
@@ -151,6 +153,19 @@ def is_private_to_library(event: str, args: tuple[Any, ...], caller: types.Frame
         return False
     is_lock = event == "open" and not args[2] & os.O_ACCMODE
     return is_lock or type(args[0]) is str and args[0] in caller.f_code.co_consts
+
+
+def is_claim(change: Change, caller: types.FrameType | None) -> bool:
+    """Returns whether the program creates or removes a `*.lock` whose existence marks an item as taken.
+
+    A file that a library manages or that flock() locks must stay, because other processes may share it.
+    """
+    if not caller or not change.path.endswith(".lock"):
+        return False
+    code = caller.f_code
+    if owner_of_file(code.co_filename) in (Owner.LIBRARY, Owner.REITOS) or "fcntl" in code.co_names:
+        return False
+    return change.kind == REMOVE or not os.path.lexists(change.path)
 
 
 def precedes_exit(caller: types.FrameType | None) -> bool:

@@ -150,9 +150,13 @@ def before_update(path: str) -> None:
     getattr(_library, "reitos_audit_before_update", len)(os.fsencode(path))
 
 
-def set_guard(guard: object) -> None:
-    """Has a ctypes function precede native calls that do what no undo reverses. The caller keeps it alive."""
-    getattr(_library, "reitos_audit_guard", id)(guard)
+def set_guard(guard: object, guards_files: bool) -> None:
+    """Has a ctypes function precede native calls that do what no undo reverses. The caller keeps it alive.
+
+    guards_files: that includes each change to a file.
+    """
+    if install := getattr(_library, "reitos_audit_guard", None):
+        install(guard, guards_files)
 
 
 def note_workers_event(event: str, args: tuple[object, ...]) -> None:

@@ -170,12 +170,12 @@ class LaterFiles:
         """Copies a later file that may change in place.
 
         A large array or database may only be read, and copying it after each crash would fill the disk. It is
-        copied only if it is the result of a run that the user has left by going back.
+        copied only if the run will not write it again: after going back, or if another program wrote it.
         """
         gaps = self.gaps
         if not gaps.is_later(path, node):
             return
-        is_result = gaps.has_gone_back and gaps.was_modified_in_gap(node) and not gaps.is_repeated(node)
+        is_result = gaps.was_modified_in_gap(node) and not gaps.is_repeated(node)
         if is_result or node.size <= file_prefix.COPY_BYTES_MAX:
             self._keep(path, node, methods)
         else:

@@ -85,6 +85,7 @@ class Changes:
 
     def __init__(self, records: Iterable[Record] = ()) -> None:
         self.names: dict[str, Name] = {}
+        self.shared: set[str] = set()  # the paths that several ranks have changed, once their logs are merged
         self.originals: dict[str, Original] = {}  # by inode
         self.runs: dict[int, Run] = {}
         self.places: dict[str, dict[str, Place]] = {role: {} for role in ROLES}

@@ -124,6 +124,7 @@ class WrittenFiles:
         self.stopping = False  # the process exits at its next savepoint
         self.may_have_run_on = True  # the cell that continues next, beyond its savepoint
         self.is_mirrored = False  # see reitos.carry
+        self.is_in_cluster = False
         self.arrived_ns: int | None = None  # when the mirror brought the files of that savepoint, if it did
         self.unlike_mirror: set[str] | None = None  # if it is another disk's: its files that differ here
         self._pid, self.lock = os.getpid(), threading.RLock()
@@ -131,6 +132,8 @@ class WrittenFiles:
         self._folder = ""  # of the running cell's logs
         self._space = UndoSpace(glob.escape(self._root) + "/*/*")
         self._logs = CellLogs(self._space, notices.log_error)
+        self.opening: Event[[str]] = Event()  # Python code is about to open this path for writing
+        self.removing: Event[[str]] = Event()  # Python code is about to delete or rename this path
         self._paths = WrittenPaths()
         self.observer = Observer(self.data, notices.log_error, self._note_unobserved)
         self._parents_reader = self.follow() if self.observer.has_parent else None
@@ -152,6 +155,7 @@ class WrittenFiles:
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self._space.budget = message.get("undo_budget", UNLIMITED)
+        self.is_in_cluster = message.get("cluster", False)
 
     def keep_logs_in(self, folder: str) -> None:
         """Instead of the data folder. Call it before the first cell."""
@@ -159,12 +163,13 @@ class WrittenFiles:
         self._root, self.has_one_lineage = os.path.realpath(folder), True  # whose ID may differ between hosts
         self._space.cells = glob.escape(self._root) + "/*"
 
-    def _lineage_folder(self) -> str:
+    def lineage_folder(self) -> str:
+        """Returns the folder of all undo logs of this notebook or script. It goes with the last savepoint."""
         return self._root if self.has_one_lineage else os.path.join(self._root, self.lineage)
 
     def _cell_folder(self, source: str) -> str:
         cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
-        return os.path.join(self._lineage_folder(), cell)
+        return os.path.join(self.lineage_folder(), cell)
 
     def would_extend_log(self, source: str, name: str) -> bool:
         """Returns whether a new run of this code records its changes in the named undo log."""
@@ -175,11 +180,18 @@ class WrittenFiles:
         """Returns whether this host has undo logs of the running cell."""
         return bool(self._logs)
 
+    @property
+    def may_leave_logs(self) -> bool:
+        """Whether a mirror may continue the run on a host that has its files, but not its undo logs."""
+        return self.is_mirrored and not self.has_one_lineage
+
     def has_obstacle(self) -> bool:
         """Returns whether a log has met a file that it cannot return, or is about to let one be changed.
 
         To one rank's log, the other ranks look like foreign writers. They are none once the logs are merged.
         """
+        if self.may_leave_logs and any(log.changes.names for log in self._logs[-1:]):
+            return True
         harmless = {"", OTHER_WRITER, UNSEEN_WRITER} if self.ranks else {""}
         return any(log.find_obstacles() - harmless for log in list(self._logs))
 
@@ -188,7 +200,7 @@ class WrittenFiles:
 
         A file that is only appended to stays, and so does a database, which has a journal. The writer keeps
         its descriptor, which then leads to no name. The logs record all this as the run's own changes.
-        For any thread. Raises OSError.
+        A file that cannot be replaced stays as after a crash, and a notice names it. For any thread.
         """
         with self._refreshed():
             log = self._logs[-1]
@@ -199,22 +211,29 @@ class WrittenFiles:
                 is_appended = not kept and log.changes.living_original(node_at(path))
                 if name.obstacle or name.is_database or is_appended:
                     continue
-                self._record(Change(events.REMOVE, path))
-                os.unlink(path)
-                if original and original.copy:  # a copy that fails or is killed must not look whole
-                    partial = f"{path}.reitos-{self._pid}"
-                    shutil.copyfile(os.path.join(log.folder, kept), partial)
-                    os.chmod(partial, original.node.mode)
-                    os.replace(partial, path)
-                elif kept:
-                    os.link(os.path.join(log.folder, kept), path)
+                partial = f"{path}.reitos-{self._pid}"  # a copy that fails or is killed must not look whole
+                try:
+                    if original and original.copy:
+                        shutil.copyfile(os.path.join(log.folder, kept), partial)
+                        os.chmod(partial, original.node.mode)
+                    elif kept:
+                        os.link(os.path.join(log.folder, kept), partial)
+                    self._record(Change(events.REMOVE, path))
+                    if kept:
+                        os.replace(partial, path)
+                    else:
+                        os.unlink(path)
+                except OSError as error:
+                    self._notices.show(message("file-half-written", path=shown(path), why=error), True)
+                    if os.path.lexists(partial):
+                        os.unlink(partial)
 
     def find_log(self, name: str) -> str | None:
         """Returns the folder of a savepoint's undo log, if this host has it."""
         if not name:
             return None
         with self.unobserved():
-            return min(glob.glob(f"{glob.escape(self._lineage_folder())}/*/{glob.escape(name)}"), default=None)
+            return min(glob.glob(f"{glob.escape(self.lineage_folder())}/*/{glob.escape(name)}"), default=None)
 
     @contextlib.contextmanager
     def unobserved(self) -> Iterator[None]:
@@ -230,13 +249,13 @@ class WrittenFiles:
         """Call it before the notebook's variables are loaded, which may open their databases."""
         with self.unobserved():
             self._attach(crashed_ns)
-            self._logs.load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns)
+            self._logs.load(glob.escape(self.lineage_folder()) + "/*/*", crashed_ns)
 
     def _attach(self, crashed_ns: int | None) -> None:
         """Opens the history's journal. What the last process has left there belongs in the logs of its cell."""
         def recover(calls: list[Observed]) -> None:
             if unread := [self._later.after_change(call, True) for call in calls if self._is_undone(call)]:
-                self._logs.load(glob.escape(self._lineage_folder()) + "/*/*", crashed_ns, unread)
+                self._logs.load(glob.escape(self.lineage_folder()) + "/*/*", crashed_ns, unread)
             for call in calls:
                 journal.drop_precious(call)
 
@@ -245,7 +264,7 @@ class WrittenFiles:
         if self.has_one_lineage:  # another host may continue the run
             folder = os.path.join(self._root, ".writes", "run")
         if self.observer.journal is None or self.observer.journal.folder != folder:
-            self.observer.attach(folder, ForkClaims(self._lineage_folder()).folder)
+            self.observer.attach(folder, ForkClaims(self.lineage_folder()).folder)
             self.observer.collect(recover)
             self.observer.configure(Keeping(), is_new_period=True)
 
@@ -439,6 +458,8 @@ class WrittenFiles:
         """A call about which its frames say something special, or that a guard must see, starts no series."""
         if event != "open" or caller is None or self.guard or first_states.is_downloading(caller):
             return
+        if str(args[0]).endswith(".lock"):  # see events.is_claim()
+            return
         if not events.is_private_to_library(event, args, caller) and not events.precedes_exit(caller):
             self._series.count(args[0], caller)
 
@@ -446,7 +467,7 @@ class WrittenFiles:
         """Stops a change to a file of this run's original, and keeps one of its forks. Raises FileNotKept."""
         if self.guard:
             self.guard(change, self.has_created)
-        for notice in ForkClaims(self._lineage_folder()).keep_affected(change):
+        for notice in ForkClaims(self.lineage_folder()).keep_affected(change):
             self._notices.show(notice, True)
 
     @contextlib.contextmanager
@@ -469,8 +490,12 @@ class WrittenFiles:
         opens = event == "open"
         if change.kind != events.NAME or not os.path.lexists(change.path):  # otherwise the call fails
             self._paths.add(change.path, is_content=opens)
+        if opens:
+            self.opening.emit(change.path)
         if change.kind == events.RENAME:
             self._note_renamed(change.path, change.target)
+        if change.kind in (events.REMOVE, events.RENAME):
+            self.removing.emit(change.path)
         if not self._logs and not self._later.is_active:
             return
         if opens and change in self._recorded:
@@ -494,7 +519,7 @@ class WrittenFiles:
                 self._replace_if_large(path)
         if not self._logs:
             return
-        self._record(resolved, opens)
+        self._record(resolved, opens, events.is_claim(resolved, caller))
         # These modes give the same Change as "w", which may still have to keep the file.
         is_ambiguous = not change.keeps and effect in (Effect.CREATES, Effect.OTHER)
         if opens and not is_ambiguous:
@@ -540,12 +565,13 @@ class WrittenFiles:
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
 
-    def _record(self, change: Change, opens: bool = False) -> None:
-        """The paths are resolved."""
+    def _record(self, change: Change, opens: bool = False, is_claim: bool = False) -> None:
+        """The paths are resolved. `is_claim` is the result of events.is_claim()."""
         kind, path, keeps, target = change
         if kind == events.RENAME and not self._is_followed(path):  # as when a download leaves a cache
             kind, path = events.REMOVE, target
-        if not self._is_followed(path) or opens and os.path.exists(path) and not os.path.isfile(path):
+        is_output = self._is_followed(path.removesuffix(".lock") if is_claim else path)
+        if not is_output or opens and os.path.exists(path) and not os.path.isfile(path):
             return
         self._just_changed.update((path, target or path))
         if not change.is_of_content:
@@ -594,7 +620,7 @@ class WrittenFiles:
     def _on_observed(self, calls: list[Observed]) -> None:
         undone = []
         verdicts: dict[tuple[str, str], bool] = {}  # paths that differ only in their numbers share one
-        claims = ForkClaims(self._lineage_folder())
+        claims = ForkClaims(self.lineage_folder())
         has_forks = os.path.isdir(claims.folder)
         for observed in calls:
             self.observed.emit(observed)
@@ -606,7 +632,8 @@ class WrittenFiles:
             if not self._is_watching or observed.is_refused:
                 continue
             if kind != events.PROGRAM and databases.main_file(path) == path:
-                self._paths.add(path, is_content=kind in (events.WRITE, events.NAME))
+                was = observed.was if kind == events.WRITE and not observed.truncates else None
+                self._paths.add(path, kind in (events.WRITE, events.NAME), was)
             if has_forks and (notice := claims.keep_observed(observed)):
                 self._notices.show(notice, True)
             key = kind, path.translate(WITHOUT_DIGITS)
@@ -717,7 +744,7 @@ class WrittenFiles:
         with self._refreshed():
             self._tell_parent()
             paths = {os.path.realpath(path) for path in self._paths.recent(of_this_cell=True)
-                     if not is_tools_own(path) and os.path.isfile(path)}
+                     if not is_tools_own(path) and os.path.isfile(path) and not self._paths.is_unchanged(path)}
             first = self._first.capture()
             removed = self._removed.capture()
             revised = sorted(self._paths.revised)
@@ -877,13 +904,16 @@ class WrittenFiles:
         rewind = Rewind(steps, changes, folder, self._record)
         self._begin_run()
         rewind.run()
-        self.taken = rewind.taken
+        # Ranks write to a shared file in any order, so a witness cannot compare it.
+        self.taken = [each for each in rewind.taken if each.path not in changes.shared]
         self._later.after_undo(rewind.set_aside)
         if self.ranks:
             self.ranks.after_undo()
         notices = rewind.notices()
         if _keeps_files():
             return notices
+        if self.is_in_cluster and log is None and changes.runs and self.may_have_run_on:
+            notices.append(message("later-files-unknown"))
         unnamed = message("some-native-code")
         places = changes.places[UNOBSERVED].values()
         if programs := sorted({place.path if place.entries else unnamed for place in places}):

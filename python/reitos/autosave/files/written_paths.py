@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from reitos.autosave.files import file_clock
-from reitos.autosave.files.nodes import is_real_folder
+from reitos.autosave.files.nodes import Node, is_real_folder, node_at
 from reitos.state.common.disk_walk import DiskWalk
 
 PATHS_MAX = 100_000
@@ -20,6 +20,7 @@ class _Entry(NamedTuple):
     cell: str  # identifies a cell's code, in all of its runs
     run: int  # counts the cells of this process
     is_content: bool  # it was opened for writing, or another file was renamed to it
+    was: Node | None  # see WrittenPaths.add()
 
 
 class PathReader:
@@ -96,14 +97,16 @@ class WrittenPaths:
         for reader in self.readers:
             reader.add(path, is_certain)
 
-    def add(self, path: str, is_content: bool) -> None:
+    def add(self, path: str, is_content: bool, was: Node | None = None) -> None:
+        """was: the file before a call that may change nothing, as when SQLite opens a database to read it."""
         self.announce(path)
         earlier = self._entries.pop(path, None)
         is_revised = is_content and earlier is not None and earlier.is_content and earlier.run == self._run
         if is_revised and len(self.revised) < RECENT_MAX:
             self.revised.add(path)
-        is_content |= earlier is not None and earlier.is_content
-        self._entries[path] = _Entry(self._cell, self._run, is_content)
+        if earlier is not None and earlier.is_content:
+            is_content, was = True, earlier.was
+        self._entries[path] = _Entry(self._cell, self._run, is_content, was)
         if len(self._entries) > PATHS_MAX:
             for oldest in list(itertools.islice(self._entries, RECENT_MAX)):
                 if self._entries.pop(oldest).run == self._run:
@@ -115,6 +118,11 @@ class WrittenPaths:
             for path in map(os.path.normpath, self.recent()):
                 if path.startswith(prefix):
                     self.add(os.path.join(target, path.removeprefix(prefix)), is_content=True)
+
+    def is_unchanged(self, path: str) -> bool:
+        """Returns whether a listed file has only been opened so far."""
+        was = self._entries[path].was
+        return was is not None and was == node_at(path)
 
     def of_run(self) -> list[str]:
         """Returns what the running or last cell has created, changed, renamed or removed, oldest first."""

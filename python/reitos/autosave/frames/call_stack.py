@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import itertools
 import linecache
+import re
 import sys
 import traceback
 import types
@@ -19,7 +20,7 @@ from reitos.autosave.frames import lightning_display
 from reitos.autosave.frames.cell_code import CellCode, is_transparent_magic
 from reitos.state.common import generated_code
 from reitos.state.common.host import Host
-from reitos.state.common.user_code import Owner, is_checkout, owner_of_file
+from reitos.state.common.user_code import Owner, frame_module, is_checkout, owner_of_file
 from reitos.state.frames import comprehensions, frame_reader
 from reitos.state.frames.code_map import CodeMap, running_spans
 from reitos.state.frames.definitions import Definition
@@ -53,6 +54,8 @@ FOR_SAVING_RANKS = message("waiting-for-saving-ranks")
 FOR_PROGRAM = message("waiting-for-program")
 FOR_COMMAND = message("waiting-for-command")
 ADVANCING = "next", "send", "__next__"
+# A statement that ends with one call of the function %s, as `sys.exit(main())` or `Trainer(options).fit()` do.
+LAST_CALL = r"(return |\w+ = |(sys\.)?exit\(|raise SystemExit\()?([\w.]+(\([^()]*\))?\.)?%s\(.*\)"
 COUNTING_ITERATORS = {type(iter(sequence)) for sequence in ([0], (0,), "", "é", range(0))}
 
 
@@ -99,11 +102,11 @@ def is_library(code: types.CodeType) -> bool:
 
 def is_toolkit(frame: types.FrameType) -> bool:
     """Returns whether the frame runs a library's code, whether that is installed or in a checkout."""
-    return is_library(frame.f_code) or is_checkout(str(frame.f_globals.get("__name__")))
+    return is_library(frame.f_code) or is_checkout(frame_module(frame))
 
 
 def _wait_for_children(frame: types.FrameType) -> str:
-    module = str(frame.f_globals.get("__name__"))
+    module = frame_module(frame)
     if (module, frame.f_code.co_name) == RANKS_PARENT:
         return FOR_SAVING_RANKS
     if module in LAUNCHER_MODULES:
@@ -146,7 +149,7 @@ def _is_driven(caller: Level, frame: types.FrameType) -> bool:
 
 
 def _require_plain_function(frame: types.FrameType, may_suspend: bool = False) -> None:
-    code, module = frame.f_code, str(frame.f_globals.get("__name__"))
+    code, module = frame.f_code, frame_module(frame)
     package = module.partition(".")[0]
     is_standard = (package in sys.stdlib_module_names and package not in DECORATOR_MODULES
                    and owner_of_file(code.co_filename) is Owner.PYTHON)
@@ -182,6 +185,24 @@ def frames_of_cell(innermost: types.FrameType | None, code: CellCode) -> list[ty
             return frames[::-1]
         innermost = innermost.f_back
     return []
+
+
+def find_last_calls(code: CellCode) -> Iterator[types.FrameType]:
+    """Yields the running function that a script's last statement has called, such as main(), and so on inwards.
+
+    To hold a frame keeps its variables alive after it has returned. That is harmless only for these frames,
+    because the program has nothing left to do by then.
+    """
+    last: Any = code.root.root  # type: ignore[union-attr]  # a running script has one
+    scopes = {getattr(node, "name", ""): node for node in last.body}
+    for caller, frame in itertools.pairwise(frames_of_cell(sys._getframe(), code)):
+        while isinstance(last, (ast.Module, ast.FunctionDef, ast.If, ast.With)):
+            last = last.body[-1]
+        name = frame.f_code.co_name
+        if not last or caller.f_lineno < last.lineno or not re.fullmatch(LAST_CALL % name, ast.unparse(last)):
+            return
+        yield frame
+        last = scopes.get(name)
 
 
 def _is_runpy(frame: types.FrameType) -> bool:
@@ -327,10 +348,14 @@ def describe_launch(levels: list[Level]) -> str:
     return losses.Note(vars(frame_reader.value_of(levels[-1].frame, "wait")).get("place", ""))
 
 
+def list_loops(levels: list[Level]) -> list[tuple[Level, ast.For | ast.While]]:
+    """Returns the running loops, from the outermost."""
+    return [(level, node) for level in levels for node in level.path if isinstance(node, (ast.For, ast.While))]
+
+
 def describe(levels: list[Level]) -> str:
     """Names the outermost loop, which usually counts epochs."""
-    level, loop = next((level, node) for level in levels for node in level.path
-                       if isinstance(node, (ast.For, ast.While)))
+    level, loop = list_loops(levels)[0]
     if level.frame.f_globals.get("__name__") == ADAPTED_LOOP[0]:
         return "between two tasks of joblib"
     if level.frame.f_globals.get("__name__") == SEARCH_LOOP[0]:
@@ -339,7 +364,7 @@ def describe(levels: list[Level]) -> str:
     if level.definition:
         place += f" of {level.frame.f_code.co_name}()"
         if is_library(level.frame.f_code):
-            place += " in " + str(level.frame.f_globals.get("__name__")).partition(".")[0]
+            place += " in " + frame_module(level.frame).partition(".")[0]
     if not is_library(level.frame.f_code):
         place = in_file(place, level.frame.f_code.co_filename)
     if isinstance(loop, ast.While):

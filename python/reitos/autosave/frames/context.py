@@ -8,10 +8,11 @@ cycle, which scripts/lint/layers.py checks.
 from __future__ import annotations
 
 import threading
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from reitos import _state
-from reitos.autosave.frames import call_stack
+from reitos.autosave.frames import call_stack, watcher
 from reitos.autosave.frames.cell_code import CellCode
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
@@ -29,6 +30,8 @@ class Activity:
         self._code = code
         self._schedule = schedule
         self._pause = pause
+        self._started = time.monotonic()
+        self._traced_before = watcher.estimate_cost()
         self.is_busy = False  # it looks for a boundary, or is at one
         self.is_saving = False  # a stop of the process waits while this is true
         self.is_held_up_by_store = False  # at the last boundary, an earlier save was still being written
@@ -45,6 +48,12 @@ class Activity:
     def has_stopped(self) -> bool:
         """Whether a pause or a damaged witness has ended the cell, whose exception may still be on its way."""
         return self._pause.error is not None
+
+    def measure_overhead(self) -> float:
+        """Returns the share of this attempt's time that went into pauses, searches, tracing and witnesses."""
+        traced = watcher.estimate_cost() - self._traced_before
+        spent = self._schedule.total_cost + self._schedule.search_cost + traced
+        return spent / (time.monotonic() - self._started)
 
     def is_in_loop(self) -> bool:
         """Returns whether the main thread is inside a loop of the cell."""

@@ -10,14 +10,14 @@ import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from reitos.autosave.frames.call_stack import Level, is_library, is_placeholder, items_taken
+from reitos.autosave.frames.call_stack import ADAPTED_LOOP, Level, is_library, is_placeholder, items_taken
 from reitos.resources import job_values, known_keys
 from reitos.state.common.errors import capture_setting
 from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
 from reitos.state.objects import attributes, built_in
 from reitos.state.process import secret_values
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 COUNTERS_MAX, NAME_MAX, LINE_MAX = 3, 30, 120
 LIBRARY_COUNTERS = re.compile("epoch|step|batch|iteration")
@@ -66,8 +66,12 @@ def _limits(test: ast.AST) -> list[ast.AST]:
     return found
 
 
-def _counter_name(level: Level, loop: ast.AST) -> str | None:
-    """The first target of a `for`, or the first integer that a `while` tests, other than its limit."""
+def _find_counter(level: Level, loop: ast.AST) -> tuple[str, Any]:
+    """Returns the name and value of the loop's counter, or an empty name.
+
+    That is the first target of a `for`, or the first integer that a `while` tests, other than its limit. An
+    attribute counts only if it is named like `self.step`.
+    """
     if isinstance(loop, ast.For):
         nodes = getattr(loop.target, "elts", [loop.target])[:1]
     else:
@@ -76,9 +80,16 @@ def _counter_name(level: Level, loop: ast.AST) -> str | None:
         if isinstance(loop.test, ast.Constant):
             nodes = [statement.target for statement in loop.body if isinstance(statement, ast.AugAssign)]
     for node in nodes:
-        if isinstance(node, ast.Name) and is_counter(frame_reader.value_of(level.frame, node.id)):
-            return node.id
-    return None
+        match node:
+            case ast.Name(name):
+                value = frame_reader.value_of(level.frame, name)
+            case ast.Attribute(ast.Name(owner), name) if UNITS.fullmatch(name):
+                value = attributes.instance_dict(frame_reader.value_of(level.frame, owner)).get(name)
+            case _:
+                continue
+        if is_counter(value):
+            return name, value
+    return "", None
 
 
 def _unit_of_total(loop: ast.AST) -> str:
@@ -141,7 +152,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
             if not isinstance(loop, (ast.For, ast.While)):
                 continue
             is_innermost = level is levels[-1] and loop is level.path[-1]
-            name = _counter_name(level, loop)
+            name, value = _find_counter(level, loop)
             is_users = not is_library(level.frame.f_code)
             iterator = level.stack().iterators.get(loop) if is_in_epoch else None
             taken = batches_taken(iterator)
@@ -149,8 +160,7 @@ def _counters(levels: list[Level]) -> Iterator[Counter]:
                 unit = _unit_of_total(loop) if is_outermost else "step" * (taken is not None)
                 is_in_epoch = counts_epochs(name) or unit == "epoch"
                 is_listed = type(level.stack().iterators.get(loop)) in VALUE_ITERATORS
-                yield Counter(name, frame_reader.value_of(level.frame, name), is_innermost, unit, has_gap,
-                              is_listed)
+                yield Counter(name, value, is_innermost, unit, has_gap, is_listed)
                 has_gap = False
             else:
                 if taken is None and is_innermost and is_users:
@@ -203,6 +213,8 @@ def _describe_counter(counter: Counter, outer: list[str]) -> str | None:
     name, value = counter.name, counter.value
     outer_units = [word.partition(" ")[0] for word in outer]
     unit = _unit_of(counter)
+    if unit == "step" and "batch" in outer_units:
+        return None  # it counts the parts of one batch, and "step 0" would suggest the run's start
     if unit and unit not in outer_units:
         return f"{unit} {value:,}"
     if is_placeholder(name) or INDICES.fullmatch(name):
@@ -216,6 +228,46 @@ def _describe_counter(counter: Counter, outer: list[str]) -> str | None:
     if "iteration" in outer_units:
         return None
     return f"iteration {value:,}"
+
+
+def _loops(levels: list[Level]) -> list[tuple[Level, ast.For | ast.While]]:
+    """Returns the running loops, outermost first, other than ours that stands for joblib's."""
+    return [(level, node) for level in levels if level.frame.f_globals.get("__name__") != ADAPTED_LOOP[0]
+            for node in level.path if isinstance(node, (ast.For, ast.While))]
+
+
+def _name_loop(level: Level, loop: ast.For | ast.While) -> str:
+    return in_file(f"the loop on line {loop.lineno}", level.frame.f_code.co_filename)
+
+
+def _counts_steps(name: str) -> bool:
+    return _unit_of(Counter(name, 0, False)) in STEPS
+
+
+def name_inner_loop(levels: list[Level]) -> str:
+    """Names the innermost loop if its iterations may not be the run's steps, as an evaluation's are not.
+
+    Returns "" for the only loop, for a trainer's own, and for one that calls its iterations steps.
+    """
+    loops = _loops(levels)
+    if len(loops) < 2:
+        return ""
+    level, loop = loops[-1]
+    if ask_adapter(level) or _counts_steps(_find_counter(level, loop)[0]):
+        return ""
+    return _name_loop(level, loop)
+
+
+def _locate_in_epoch(levels: list[Level]) -> str:
+    """Says how far an epoch has come whose inner loops have no counter, as in "step 120"."""
+    loops = _loops(levels)
+    for level, loop in loops:
+        for node in ast.walk(loop):
+            match node:
+                case ast.AugAssign(ast.Name(name), ast.Add()) if _counts_steps(name):  # `global_step += 1`
+                    if is_counter(value := frame_reader.value_of(level.frame, name)):
+                        return f"step {value:,}"
+    return f"in {_name_loop(*loops[-1])}"
 
 
 def describe_place(levels: list[Level]) -> str | None:
@@ -238,6 +290,9 @@ def describe_place(levels: list[Level]) -> str | None:
         words.append(word)
     if len(counters) == 1 and counters[0].is_innermost and levels[-1].point[0] == NEXT_ITEM:
         return message("place-at", position=f"the end of {words[0]}")
+    is_only_epoch = len(words) == 1 and _unit_of(counters[0]) == "epoch"
+    if is_only_epoch and not counters[0].is_innermost and len(_loops(levels)) > 1:
+        words.append(_locate_in_epoch(levels))  # "epoch 1" alone would suggest its start
     return message("place-at", position=", ".join(words))
 
 

@@ -29,6 +29,7 @@ from reitos.patches.patching import Patch
 
 RETURN = -1  # as an offset: the frame returns
 RAISE = -2  # likewise: an exception ends it
+EVENT_S = 1.5e-7  # what tracing adds to a line or call of Python code
 
 Exits = dict[types.FrameType, set[int]]  # offsets at which a frame stops, although they are no boundaries
 
@@ -100,13 +101,19 @@ class Watcher(dict[types.FrameType, Offsets]):
         self._on_frame(frame)
 
     def on_offset(self, frame: types.FrameType) -> None:
+        offsets = self.get(frame)  # a pending call or a signal handler may have run stop() by now
         if frame.f_lasti in self.exits.get(frame, ()):
             self.on_exit()
-        elif time.monotonic() >= self[frame].ready_at:
+        elif offsets is not None and time.monotonic() >= offsets.ready_at:
             self._on_boundary(frame)
 
     def on_return(self, frame: types.FrameType) -> None:
         self.on_exit()
+
+
+def estimate_cost() -> float:
+    """Returns the seconds by which all watchers have slowed this process down so far. For any thread."""
+    return EVENT_S * int(_state.count_traced_events())
 
 
 def awaits_boundary(frame: types.FrameType) -> bool:

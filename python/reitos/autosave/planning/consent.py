@@ -4,7 +4,9 @@ Certain changes need no answer. Any other stops the run before its code runs, an
 The savepoint stays, so the user can then accept the plan, continue as saved, or start over. A dry run always
 stops. The ranks of a job pool their plans and answers first, so that all of them go on or none does.
 
-`--apply` accepts every line that needs consent. A word of REITOS_CONTINUE accepts only the lines that name it.
+`--apply` accepts the lines that need consent, unless they are newer than the plans that were shown for this
+savepoint. Before any plan was shown, it accepts the user's own changes, but no line that continuing as saved
+has too. A word of REITOS_CONTINUE accepts only the lines that name it.
 """
 
 from __future__ import annotations
@@ -17,9 +19,10 @@ from reitos.autosave.planning import report
 from reitos.autosave.planning.changes import Change, ChangePlan, Verdict
 from reitos.state.frames import NotResumable
 from reitos.wording import losses
-from reitos.wording.messages import message
+from reitos.wording.messages import has_code, message
 
 Gather = Callable[[str, list[str]], list[str]]  # see checks/evidence.py
+KEPT_CODES = {"setting-kept", "setting-keeps-file"}
 
 
 @dataclass(frozen=True)
@@ -31,6 +34,7 @@ class Answer:
     is_shared: bool = False  # with a parent or child, whose plan may be the one that was shown
     is_dry_run: bool = False
     words: Collection[str] = ()  # of REITOS_CONTINUE
+    seen: set[str] | None = None  # the digests of the lines that were shown; None if any line is accepted
 
 
 class PlanStopped(NotResumable):
@@ -39,6 +43,19 @@ class PlanStopped(NotResumable):
     def __init__(self, plan: ChangePlan, *advice: str) -> None:
         super().__init__(losses.join([report.as_text(plan), *advice]))
         self.record = report.as_record(plan)
+        self.digests = _digest_questions(plan)
+
+
+def _digest_questions(plan: ChangePlan) -> set[str]:
+    """Returns digests of the savepoint's number, of the lines that need consent, and of the edited code."""
+    lines: list[object] = [plan.version, *plan.edits.values()]
+    for change in plan.changes:
+        if has_code(change.note, KEPT_CODES):  # its new value is not used, and may be another time stamp
+            lines.append(change.name)
+        elif change.verdict is Verdict.CONFIRM:
+            # Only the note of an unavoidable line says what it is about, such as which files were replaced.
+            lines.append([change.name, change.old, change.new, change.is_unavoidable and str(change.note)])
+    return set(map(report.digest, lines))
 
 
 def apply_words(change: Change, words: Collection[str]) -> Change:
@@ -88,3 +105,8 @@ def require(plan: ChangePlan, answer: Answer, gather: Gather, quote: Callable[[s
     objections = gather("objections", [] if answer.accepts else ["not accepted"])
     if objections or is_other_plan or plan.has(Verdict.REFUSED):
         raise PlanStopped(plan, _describe_choices(plan, quote))
+    is_unseen = plan.is_blocked and answer.seen is not None
+    if answer.seen:
+        is_unseen = not _digest_questions(plan) <= answer.seen
+    if gather("unseen lines", ["unseen"] if is_unseen else []):
+        raise PlanStopped(plan, message("plan-not-shown"), _describe_choices(plan, quote))

@@ -79,6 +79,11 @@ def describe_applied(plan: ChangePlan) -> list[str]:
     return [message("plan-applied"), *_lines(applied), *_edit_lines(plan)]
 
 
+def digest(value: object) -> str:
+    """Returns a short digest of plain data. Stored acceptances have such digests, so it cannot change."""
+    return hashlib.sha256(ascii(value).encode()).hexdigest()[:16]
+
+
 def identify(plan: ChangePlan) -> str:
     """Returns an ID that differs between plans with other lines."""
     lines = sorted([change.kind.value, change.name, change.verdict.value, change.old, change.new,

@@ -13,9 +13,10 @@ INEXACT = "--inexact"
 APPLY = "--apply"
 DRY_RUN = "--dry-run"
 JSON = "--json"
+KEPT = "--kept"
 _OPERANDS = "VERSION is the number of a savepoint, and CELL that of a later cell"
-USAGE = (f"%reitos continue [VERSION] [{APPLY} | {AS_SAVED}] [{DRY_RUN} [{JSON}]] [{INEXACT}] [{RERUN} CELL]; "
-         f"{_OPERANDS}")
+USAGE = (f"%reitos continue [VERSION] [{APPLY} | {AS_SAVED}] [{DRY_RUN} [{JSON}]] [{INEXACT}] [{KEPT}] "
+         f"[{RERUN} CELL]; {_OPERANDS}")
 OPEN_USAGE = f"%reitos open [VERSION] [{AS_SAVED}] [{RERUN} CELL]; {_OPERANDS}"
 CELLS = re.compile(r"[0-9]{1,9}(,[0-9]{1,9}){0,15}")
 VERSION = re.compile(r"[0-9]{1,18}")
@@ -33,6 +34,7 @@ class Command:
     apply: bool = False  # the user accepts the plan
     dry_run: bool = False  # the plan is only shown
     as_json: bool = False
+    kept: bool = False  # the cell's programs use their savepoints, even if they would start over
     unrun: dict[str, str] = field(default_factory=dict)  # edited earlier cells, as in markers.Edits
     was_accepted: bool = False  # `apply` stems from an earlier command
     rebuilds_because: str = ""  # why the savepoint is to be rebuilt, if it is
@@ -45,7 +47,7 @@ def parse_words(words: Sequence[str]) -> Command | None:
         return None
     if JSON in words and DRY_RUN not in words:
         return None
-    numbers = [word for word in words if word not in (INEXACT, AS_SAVED, APPLY, DRY_RUN, JSON)]
+    numbers = [word for word in words if word not in (INEXACT, AS_SAVED, APPLY, DRY_RUN, JSON, KEPT)]
     cells = []
     while RERUN in numbers[:-1]:
         index = numbers.index(RERUN)
@@ -57,7 +59,7 @@ def parse_words(words: Sequence[str]) -> Command | None:
     if len(numbers) > 1 or not all(map(VERSION.fullmatch, numbers)):
         return None
     return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words, rerun=rerun,
-                   apply=APPLY in words, dry_run=DRY_RUN in words, as_json=JSON in words)
+                   apply=APPLY in words, dry_run=DRY_RUN in words, as_json=JSON in words, kept=KEPT in words)
 
 
 def parse(code: str) -> Command | None:

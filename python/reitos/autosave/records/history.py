@@ -6,6 +6,7 @@ step, and the steps are applied to the savepoint in order.
 
 from __future__ import annotations
 
+import datetime
 import itertools
 import re
 from collections.abc import Iterator
@@ -29,6 +30,11 @@ RELEASED_REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot 
 DRY_RUN = re.compile(r"%reitos +continue .*--dry-run.*")
 PAGE_VERSIONS = 100
 VERSIONS_MAX = 3000  # older cells are not replayed, and their variables count as given
+
+
+def started_at(version: Version) -> float:
+    """Returns the time.time() at which the version's cell started."""
+    return datetime.datetime.fromisoformat(version["started"].replace("Z", "+00:00")).timestamp()
 
 
 def _paged_ancestors(ask: Ask, number: int | None) -> Iterator[Version]:

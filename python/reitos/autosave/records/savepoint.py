@@ -58,6 +58,7 @@ class Details:
     run: dict[str, Any]  # of a script, with a copy of its run file; see describe_run() in script/back/choice.py
     _: KW_ONLY
     loop_counts: Counts | None = None  # only in a training; see frames/loop_counts.py
+    step_lines: list[int] = field(default_factory=list)  # of each frame at the last optimizer step, or 0
     work_s: float = 0  # how long the run had worked, over all its attempts
 
     @property
@@ -88,6 +89,7 @@ class Details:
             ranks=record.get("ranks"),
             run=record.get("run", {}),
             loop_counts=record.get("loop_counts"),
+            step_lines=record.get("step_lines", []),
             work_s=record.get("work_s", 0))
 
     def to_record(self, progress: dict[str, Any]) -> dict[str, Any]:
@@ -105,6 +107,7 @@ class Details:
             "ranks": self.ranks,
             "run": self.run,
             "loop_counts": self.loop_counts,
+            "step_lines": self.step_lines,
             "work_s": self.work_s,
             **progress}
         return {"resumable": self.obstacle is None, "obstacle": self.obstacle,
@@ -126,7 +129,7 @@ class SavedCell:
     includes: list[int] = field(default_factory=list)  # the counts of the coalesced cells that it covers
     inputs: SavedInputs = field(default_factory=SavedInputs)
     amendments: dict[str, Any] | None = None  # to a notebook's set-up; see setup/notebook_amendments.py
-    checked_classes: list[str] = field(default_factory=list)  # that rehearsals have loaded
+    checked_classes: list[str] = field(default_factory=list)  # that are known to load
     transcript: bytes | None = None  # the cell's output so far
     witnessed: bool = False  # a witness of the next steps is expected
     work: dict[str, float] | None = None  # see WorkClock.capture()

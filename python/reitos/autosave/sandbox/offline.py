@@ -22,7 +22,7 @@ from reitos.isolation.confinement import Enforced
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.state.common.event import Event
-from reitos.state.common.user_code import is_users_frame
+from reitos.state.common.user_code import frame_module, is_users_frame
 
 HUB_VARIABLES = {"HF_HUB_OFFLINE": "1", "HF_DATASETS_OFFLINE": "1", "HF_EVALUATE_OFFLINE": "1",
                  "TRANSFORMERS_OFFLINE": "1"}
@@ -77,7 +77,7 @@ def _is_started_by_user() -> bool:
     frame = sys._getframe()
     while frame.f_back is not None and frame.f_globals.get("__name__") in STARTERS:
         frame = frame.f_back
-    return is_users_frame(frame) or str(frame.f_globals.get("__name__")).startswith("IPython.")
+    return is_users_frame(frame) or frame_module(frame).startswith("IPython.")
 
 
 def _skip_programs(enforced: Enforced) -> None:

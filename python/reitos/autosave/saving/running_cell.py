@@ -73,6 +73,7 @@ from reitos.autosave.saving.timing.durability import Durability, outermost_loop
 from reitos.autosave.saving.timing.long_interval import LongInterval, find_costliest
 from reitos.autosave.saving.timing.schedule import Schedule
 from reitos.patches.patching import is_from_signal_handler
+from reitos.resources import gate
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
@@ -80,6 +81,7 @@ from reitos.state.common.notices import Notices
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import RUNNING_CELL, missing_of
+from reitos.state.common.timeline import Point
 from reitos.state.daemon import sender
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.frames import definitions
@@ -145,6 +147,7 @@ class RunningCell:
         self.amendments: dict[str, Any] | None = None  # to a notebook's set-up; see setup/notebook.py
         self.applied_changes: list[str] = []  # what the user has changed since the savepoint that was loaded
         self.has_edits = False  # it has continued with these, or with any other line of a plan
+        self.last_calls: list[types.FrameType] = []  # see note_last_calls()
 
         # When to save.
         self.schedule = Schedule(interval)
@@ -610,7 +613,10 @@ class RunningCell:
     def _awaits_backward(self, levels: list[Level]) -> bool:
         """Returns whether an autograd graph rules this boundary out. Skips the loop once checks get costly."""
         started = time.monotonic()
+        self.rebuilding.lacks_graph = False
         if not self._graphs.exist(levels, site_of(levels)):
+            return False
+        if self.rebuilding.gives_up_graph(levels, self._stepped_at):
             return False
         self._decline_at(PENDING_GRAPH, levels)
         self._search_time += time.monotonic() - started
@@ -629,6 +635,8 @@ class RunningCell:
         self.witness.approach(levels)
         self.further_steps.approach()
         self.execution.note_training(levels, self.rebuilding.is_in_training, self.notices.log)
+        lines = self.rebuilding.step_lines
+        self.execution.step_lines = [lines.get(id(level.frame.f_code), 0) for level in levels]
         self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save_at_loop(frames, levels, where)
         self.pause.after_save(where, is_resumable)
@@ -794,7 +802,8 @@ class RunningCell:
                 return Needs(frames, self.namespace, found, [], ahead).find_obstacle(self._missing())
 
             self.durability.approach(None)
-            self._save(frames, message("place-before-line", line=statement.lineno), find_obstacle)
+            line = in_file(statement.lineno, self.namespace.get("__file__") or "")
+            self._save(frames, message("place-before-line", line=line), find_obstacle)
 
         previous_savepoint = self.execution.last_name
         had_saved = self.execution.has_saved
@@ -804,6 +813,31 @@ class RunningCell:
             self.execution.has_provisional = True
         return self.execution.last_name != previous_savepoint
 
+    def note_last_calls(self) -> None:
+        """Holds the frames of the functions with which a script ends, for save_final_state()."""
+        self.last_calls = list(call_stack.find_last_calls(self.code))
+
+    def save_final_state(self, ranks: dict[str, Any] | None) -> None:
+        """Takes a snapshot of a script that has succeeded, so that it can be exported. Call it after close().
+
+        It expires with the rest of the run's timeline. Each rank takes it alone, and labels it with `ranks`.
+        A failure is only logged, because the script has done its work.
+        """
+        record = AutosaveRecord(self.execution, self.host, "at the end", lambda: message("script-had-finished"))
+        # Where space is short, the points whose ordinals have the most factors of two stay. This gets 2 ** 30.
+        self.execution.timeline.extend(Point(f"{record.execution_key}-end", 0x3FFFFFFF), is_exact=False)
+        record.progress.update(counters="end", ranks=ranks)
+        returned = {frame.f_code.co_name: dict(frame.f_locals) for frame in self.last_calls}
+        self.namespace[VARIABLE] = {"returned": returned}
+        self._saver.state.note_code(None)
+        try:
+            with shielded(in_cell=True), saving_quietly(), libraries_held(), self.rebuilding.encoding():
+                if self._saver.can_autosave(math.inf):
+                    self._saver.save(record)
+        except BaseException:  # a reducer of the script may raise anything
+            self.notices.log_error("cannot save the final state")
+        del self.namespace[VARIABLE]
+
     def after_optimizer_step(self) -> None:
         """Notes the place, and takes a snapshot if one is due, for training that reaches no boundary.
 
@@ -811,6 +845,7 @@ class RunningCell:
         """
         if threading.current_thread() is not threading.main_thread():
             return
+        self.witness.on_optimizer_step()
         if not self.rebuilding.step_lines and not self.rebuilding.has_saved_training:
             self.schedule.forget_costs()
         self.rebuilding.step_lines, self._stepped_at = read_lines(), time.monotonic()
@@ -854,6 +889,7 @@ class RunningCell:
         from reitos.autosave.frames import run_magic
         from reitos.state.objects import service_threads
         started = time.monotonic()
+        waited_before = gate.waited_seconds()
         was_writing = bool(self._queue.waiting)
         is_preempted = self.schedule.preempting  # another thread may set it during the save
         # `found` is bound below, and `find_obstacle` is deleted only after the record has called it.
@@ -882,6 +918,9 @@ class RunningCell:
             finally:
                 del find_obstacle  # it holds the frames, and the record lives until the save is on disk
                 self._end_save(record, started)
+            # The loop would have waited for its GPU too. As a cost, the wait would make savepoints rare.
+            # Another thread's wait may have started before the save did.
+            started = min(started + gate.waited_seconds() - waited_before, time.monotonic())
             self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
             self.witness.on_savepoint()

@@ -110,6 +110,8 @@ class Array(Pair):
 
     def write(self, builder: Builder) -> None:
         self._memories.write(self.saved)
+        if not self.saved.flags.writeable:  # the loop may have frozen it
+            self.live.flags.writeable = False
 
 
 def match_array(saved: Any, live: Any, memories: Memories) -> Pair | None:
@@ -169,7 +171,7 @@ def match_storage(saved: Make, live: Any, memories: Memories) -> Pair | None:
     return Storage(saved, live, memories if is_block else None)
 
 
-def _storage_node(tensor: Any) -> Any:
+def storage_node(tensor: Any) -> Any:
     while is_made(tensor, "tensor"):
         tensor = tensor.args[0]
     return tensor
@@ -210,13 +212,13 @@ class Tensor(TensorState):
     def parts(self) -> Iterator[Part]:
         if is_made(self.saved.args[0], "tensor") and self.live._is_view():
             yield "._base", self.saved.args[0], self.live._base
-        yield "", _storage_node(self.saved), tensors.storage_of(self.live)
+        yield "", storage_node(self.saved), tensors.storage_of(self.live)
         yield from super().parts()
 
     def write(self, builder: Builder) -> None:
         _, dtype, size, stride, offset, flags, *_ = self.saved.args
         live = self.live
-        storage = builder.value(_storage_node(self.saved))
+        storage = builder.value(storage_node(self.saved))
         is_empty = not storage.nbytes() and not live.numel()
         is_in_place = is_empty or storage._cdata == tensors.storage_of(live)._cdata
         window = live.dtype, tuple(live.size()), live.stride(), live.storage_offset()
@@ -237,7 +239,7 @@ def match_tensor(saved: Make, live: Any, is_same_class: bool) -> Pair | None:
     _, dtype, size, *_ = saved.args
     is_same_shape = (dtype, size) == (live.dtype, tuple(live.size()))
     if not isinstance(live, torch.nn.Parameter):
-        storage = _storage_node(saved)
+        storage = storage_node(saved)
         device = (storage.args[1] or "cpu") if is_made(storage, "storage") else ""
         return Tensor(saved, live) if is_same_shape and device.partition(":")[0] == live.device.type else None
     if size != tuple(live.size()) and 0 not in size and live.numel():

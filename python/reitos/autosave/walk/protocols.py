@@ -129,7 +129,7 @@ def _transfer_weights(live: Any, copy: Any) -> None:
         optimizer._learning_rate.assign(saved._learning_rate)
 
 
-def _plain_state(saved: Call) -> Any:
+def plain_state(saved: Call) -> Any:
     """Returns the state of the object's own reducer, without what we have added around it."""
     state, setter = saved.state, saved.setter
     while any(setter is wrapper for wrapper in STATE_WRAPPERS):
@@ -149,19 +149,20 @@ def _state_parts(saved: Call, live: Any) -> Iterator[Part]:
 
 
 def _fields_of(saved: Call, live: Any) -> Pair | None:
-    state = _plain_state(saved)
+    state = plain_state(saved)
     return Attributes(saved, live, state) if type(state) is dict else None
 
 
 def _match_collection(saved: Call, live: Any) -> Pair | None:
     """For OrderedDict, defaultdict, Counter, deque and their subclasses, whose reducers list the contents."""
-    if type(_plain_state(saved)) not in (dict, type(None)):
+    if type(plain_state(saved)) not in (dict, type(None)):
         return None
     if is_a(live, collections.Counter) and saved.args and type(saved.args[0]) is dict:
         return Entries(saved, live, saved.args[0].items(), _fields_of(saved, live))
     if is_a(live, collections.deque) and (saved.args or (None, None))[1] == live.maxlen:
         return Items(saved, live, saved.items, _fields_of(saved, live))
-    if is_a(live, dict) and (not saved.args or is_a(live, collections.defaultdict)):
+    has_factory = is_a(live, collections.defaultdict) and live.default_factory is not None
+    if is_a(live, dict) and bool(saved.args) == has_factory:  # the loop may have frozen a defaultdict
         return Entries(saved, live, saved.pairs, _fields_of(saved, live))
     return None
 
@@ -205,7 +206,7 @@ class Compiled(Pair):
 
 
 def _match_compiled(saved: Call, live: Any) -> Pair | None:
-    state = _plain_state(saved)
+    state = plain_state(saved)
     if saved.function is not NEW_OBJECT[0] or saved.args[0] is not type(live) or type(state) is not dict:
         return None
     wrapped = attributes.instance_dict(live).get("__wrapped__")
@@ -340,7 +341,7 @@ def _match_plumbing(saved: Node, live: Any) -> Pair | None:
     if isinstance(saved, Instance):
         return Attributes(saved, live, saved.attributes) if is_same_class(saved.cls, type(live)) else None
     if isinstance(saved, Call):
-        state = _plain_state(saved)
+        state = plain_state(saved)
         return Attributes(saved, live, state if type(state) is dict else {})
     if isinstance(saved, Make) and saved.tag == "derived" and is_same_class(saved.args[0], type(live)):
         return Synchronizer(saved, live, saved.state[0] or {})

@@ -110,7 +110,9 @@ class SavepointChoice:
             names = log.get("autosaves") or {}
             return max(int(names.get(name, 0)) for name in savepoint_names(self._file.key)[:2])
         if self._step and of_job.has_gone_back(self._step):  # it has finished, but its command has not
-            return int(max((log.get("timeline") or {}).values(), default=0))
+            for version in sorted((log.get("timeline") or {}).values(), reverse=True):
+                if (details := self.read_details(version)) and not details.obstacle:  # unlike its final state
+                    return int(version)
         return 0
 
     def _repeats(self, went_back: dict[str, Any], is_restarted: bool) -> bool:
@@ -173,7 +175,9 @@ class SavepointChoice:
         """Withdraws --apply from a repeated command, whose changes were meant for the earlier savepoint."""
         if not self.is_repeated or found is None or found.version == self.version:
             return
-        report(message("already-went-back", version=self.version))
+        # Beside its run files, a step has the record of of_job.note_gone_back().
+        path = f"{os.path.relpath(self._step.path)}.*" if self._step else self._file.pattern
+        report(message("already-went-back", version=self.version, path=path))
         if continue_options.APPLY in continue_options.chosen():
             words = continue_options.chosen() - {continue_options.APPLY}
             os.environ[continue_options.VARIABLE] = ",".join(sorted(words))

@@ -18,6 +18,7 @@ from typing import Any
 
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files.checks.fork_guard import ForkGuard, remove_created
+from reitos.autosave.files.inputs import recorder
 from reitos.autosave.records import verdict
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel.keeper import Keeper
@@ -163,8 +164,11 @@ class ForkChoice:
         """Protects the original's files from the script, which is about to run."""
         recorded = self._file.record.get("fork")
         if recorded:
+            guard = ForkGuard(**recorded["guard"])
+            if recorder.current:
+                recorder.current.followers.append(guard.watch_reads())
             try:
-                ForkGuard(**recorded["guard"]).protect(self._keeper.files)
+                guard.protect(self._keeper.files)
             except OSError as error:
                 raise self.refuse(message("fork-guard-failed", why=error)) from error
         if recorded and found and found.fork:

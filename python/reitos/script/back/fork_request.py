@@ -81,10 +81,12 @@ def _find_source(request: str, path: str, store_options: list[str]) -> Source:
             raise Refused(message("fork-name-taken"))
         if run["ranks"] > 1:
             raise Refused(message("fork-of-parent"))
-        if not run["savepoints"] and not int(number):
+        # Nothing can continue from the final state of a script.
+        kept = {each["version"]: each for each in run["savepoints"] if each["position"] != "end"}
+        if not kept and not int(number):
             raise Refused(message("fork-before-savepoint"))
-        version = int(number) or run["version"]
-        savepoint = next((each for each in run["savepoints"] if each["version"] == version), None)
+        version = int(number) or (run["version"] if run["unfinished"] else max(kept))
+        savepoint = kept.get(version)
         if savepoint is None:
             raise Refused(message("savepoint-not-kept", run=name))
         shown = of_job.ask_reitos("show", run["lineage"], str(version), "--output=json", *store_options)

@@ -247,6 +247,8 @@ class Launch:
             text = message("command-may-start-over", program="the ranks' run") if is_mirrored else NO_RUNS
             waits.keeper().notices.show(text, loud=not is_mirrored)
         elif self._is_repeated and self.inherited and cell.applied_changes:
+            if missed := sharing.find_inherited(cell.applied_changes, args, named):
+                raise RuntimeError(message("forked-ranks-miss-changes", names=abridged(missed)))
             waits.keeper().notices.show(message("ranks-keep-inherited", names=abridged(cell.applied_changes)),
                                         loud=True)
         if child_programs.parent_run:

@@ -8,6 +8,7 @@ import fcntl
 import gc
 import hashlib
 import os
+import re
 import sys
 import types
 import zlib
@@ -142,18 +143,42 @@ def _parts(value: Any) -> list[object]:
     return []
 
 
-def digest_inherited(*roots: object) -> str:
-    """Of the user's code and the plain values that it reaches. Forked ranks continue with their own copies."""
-    digest, waiting, seen = hashlib.sha256(), list(roots), {}
+def _reach(roots: tuple[object, ...]) -> Iterator[Any]:
+    """Yields the user's code and the values that it reaches."""
+    waiting, seen = list(roots), {}
     for _ in range(VISITS_MAX):
         if not waiting:
             break
         value = waiting.pop()
-        if type(value) in (bool, int, str, bytes) or type(value) is float and abs(value) < CLOCK_MIN:
-            digest.update(ascii(hex(value) if type(value) is int else value).encode())
-        elif type(value) is tuple:  # a restore need not keep their identities
+        yield value
+        if type(value) is tuple:  # a restore need not keep their identities
             waiting += value
         elif id(value) not in seen:
             seen[id(value)] = value
             waiting += _parts(value)
+
+
+def _is_plain(value: Any) -> bool:
+    return type(value) in (bool, int, str, bytes) or type(value) is float and abs(value) < CLOCK_MIN
+
+
+def digest_inherited(*roots: object) -> str:
+    """Of the user's code and the plain values that it reaches. Forked ranks continue with their own copies."""
+    digest = hashlib.sha256()
+    for value in filter(_is_plain, _reach(roots)):
+        digest.update(ascii(hex(value) if type(value) is int else value).encode())
     return digest.hexdigest()
+
+
+def find_inherited(changes: list[str], *roots: object) -> list[str]:
+    """Returns those of a cell's applied changes that the code of forked ranks reaches, and so would miss.
+
+    They are the variables that digest_inherited() cannot compare, such as tensors and sets, and the
+    environment variables that the code names.
+    """
+    reached = list(_reach(roots))
+    identities = {id(value) for value in reached if value is not None and not _is_plain(value)}
+    names = {name for name, value in vars(sys.modules["__main__"]).items()
+             if id(value) in identities and not isinstance(value, (types.ModuleType, types.FunctionType))}
+    variables = {f"os.environ[{value!r}]" for value in reached if type(value) is str}
+    return [change for change in changes if change in variables or re.split(r"\W", change)[0] in names]

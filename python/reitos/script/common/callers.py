@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import signal
 import time
 from typing import NamedTuple
@@ -18,6 +19,8 @@ from reitos.script.common.job import ORIGIN_VARIABLE
 
 DRAIN_S = 2  # for `tee` and the like to finish
 POLL_S = 0.02
+TEE_DESCRIPTORS = range(3, 64)
+OUTPUT_OPTION = re.compile(rb"\0(-o|--output[=\0])")  # of `srun`
 
 _launch = ""
 
@@ -40,7 +43,8 @@ class Process(NamedTuple):
                 os.kill(self.pid, number)
 
 
-def _read(pid: int, name: str) -> bytes:
+def read_entry(pid: int, name: str) -> bytes:
+    """Returns a file of the process's folder in /proc, or nothing."""
     try:
         with open(f"/proc/{pid}/{name}", "rb") as file:
             return file.read()
@@ -50,7 +54,7 @@ def _read(pid: int, name: str) -> bytes:
 
 def read_process(pid: int) -> Process | None:
     """Returns the process, or None if it has ended."""
-    start, _, rest = _read(pid, "stat").rpartition(b")")
+    start, _, rest = read_entry(pid, "stat").rpartition(b")")
     fields = rest.split()
     if not fields or fields[0] in (b"Z", b"X"):
         return None
@@ -74,7 +78,7 @@ def ancestors(pid: int) -> list[Process]:
 
 
 def _launch_of(process: Process) -> str:
-    entries = b"\0" + _read(process.pid, "environ")
+    entries = b"\0" + read_entry(process.pid, "environ")
     return os.fsdecode(entries.partition(f"\0{ORIGIN_VARIABLE}=".encode())[2].partition(b"\0")[0])
 
 
@@ -86,8 +90,8 @@ def take_launch() -> None:
 
 def find_launch() -> str:
     """Returns the launch of this process, or that of the script that has started it. Empty if there is none."""
-    if _launch:
-        return _launch
+    if launch := _launch or os.environ.get(ORIGIN_VARIABLE):  # before take_launch()
+        return launch
     return next(filter(None, map(_launch_of, ancestors(os.getpid()))), "")
 
 
@@ -115,6 +119,51 @@ def of_srun(launch: str) -> list[Process]:
         if process.name == b"srun":
             found += [each for each in of_process(process.pid, launch) if each.name != b"srun"]
     return found
+
+
+def _read_descriptor(pid: int, number: int) -> str:
+    """Returns the path or the pipe that a process has open, or "" if it has ended or is another user's."""
+    try:
+        return os.readlink(f"/proc/{pid}/fd/{number}")
+    except OSError:
+        return ""
+
+
+def _is_jobs_srun(process: Process) -> bool:
+    job = f"SLURM_JOB_ID={os.environ.get('SLURM_JOB_ID')}\0".encode()
+    return process.name == b"srun" and job in read_entry(process.pid, "environ")
+
+
+def has_hidden_log() -> bool:
+    """Returns whether Slurm may have emptied a log of this task that find_piped_logs() cannot find.
+
+    That is so if `srun` runs on another host, or has an option that names the log.
+    """
+    if "SLURM_STEP_ID" not in os.environ or os.environ.get("SLURM_OPEN_MODE") == "a" or os.isatty(1):
+        return False
+    commands = (read_entry(each.pid, "cmdline") for each in filter(_is_jobs_srun, all_processes()))
+    return all(map(OUTPUT_OPTION.search, commands))
+
+
+def find_piped_logs(stream: int = 1) -> dict[str, bytes]:
+    """Returns the files on this host that get our standard output or error, each with the name of its writer.
+
+    The writers are this process, the rest of its pipeline, and the job's `srun`, which gets a task's output
+    from Slurm.
+    """
+    processes = all_processes()
+    sources = [each for each in processes if each.pid == os.getpid() or _is_jobs_srun(each)]
+    writers = sources.copy()
+    logs = {}
+    for writer in writers:
+        output = _read_descriptor(writer.pid, stream if writer in sources else 1)
+        logs[output] = writer.name
+        if writer.name == b"tee":
+            logs |= {_read_descriptor(writer.pid, number): writer.name for number in TEE_DESCRIPTORS}
+        if output.startswith("pipe:"):
+            writers += [each for each in processes
+                        if _read_descriptor(each.pid, 0) == output and each not in writers]
+    return {path: name for path, name in logs.items() if os.path.isfile(path)}
 
 
 def await_end(processes: list[Process], seconds: float) -> None:

@@ -38,6 +38,8 @@ HOOK = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))),
 ORIGIN_VARIABLE = "REITOS_RUN_ORIGIN"  # see src/cli/runner/run_origin.h
 FILES, DONE = ".files", ".done"
 WRITES = "writes"  # run_job.c has this name too
+NOT_MIRRORED = "not-mirrored"  # in the attempt's folder, once a finished step's files have stayed behind
+EXIT_NOT_MIRRORED = 3  # src/cli/runner/run_origin.h has it too
 NAMED_RUNS = "/reitos-runs/"  # in the path of each run with --name; see run_name.c
 
 

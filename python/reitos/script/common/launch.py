@@ -9,7 +9,6 @@ import os
 from dataclasses import dataclass, field, replace
 
 from reitos import script
-from reitos.script import Refused
 from reitos.script.common import run_file
 from reitos.script.common.job import Attempt
 from reitos.script.common.step import Step
@@ -39,7 +38,7 @@ class Job:
     folder: str = ""  # where the ranks meet, if their parent has started them
     is_repeated: bool = False  # that parent has started them before
     start_over: str = ""  # what to delete so that it does
-    launcher: str = "parent"  # or "torchrun", "srun", "mpirun" or "deepspeed"
+    launcher: str = "parent"  # or "torchrun", "srun", "mpirun", "deepspeed" or "elastic"
     local_rank: int = -1  # among the ranks of its host; by default, all ranks are on one
     task_port: int = 0  # of task_store.py, under srun and mpirun; `port` is then 0
     secret: str = field(default="", repr=False)  # admits a task to that store
@@ -85,7 +84,7 @@ def describe_other_size(saved: int, size: int, intact: str, pattern: str) -> str
                    advice=describe_exits(intact, pattern))
 
 
-def _has_saved(path: str) -> bool:
+def has_saved(path: str) -> bool:
     with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
         record = run_file.parse(file.read(run_file.BYTES_MAX))
         return bool(record and record["saved_on"])
@@ -93,16 +92,7 @@ def _has_saved(path: str) -> bool:
 
 
 def has_any_rank_saved(step: str) -> bool:
-    return any(map(_has_saved, glob.glob(f"{glob.escape(step)}.rank*.resume")))
-
-
-def require_same_size(step: str, size: int, own: run_file.RunFile) -> None:
-    """A single process and several ranks name their run files differently, so neither finds the other's."""
-    suffix = ".rank*.resume" if size == 1 else ".resume"
-    others = sorted(glob.glob(glob.escape(step) + suffix))
-    if not own.earlier and (intact := next(filter(_has_saved, others), "")):
-        own.remove()
-        raise Refused(describe_other_size(len(others), size, intact, os.path.relpath(step) + suffix))
+    return any(map(has_saved, glob.glob(f"{glob.escape(step)}.*resume")))
 
 
 def is_first_to_refuse(step: Step, job: Job | None) -> bool:

@@ -44,13 +44,16 @@ def digest_variable(value: str | None, job: job_values.Values) -> list[str]:
 
 
 def _is_same_command(record: dict[str, Any]) -> bool:
-    """Returns whether the arguments, and the variables that the run has read, are those in the run file."""
+    """Returns whether the arguments, and the variables that the run has read, are those in the run file.
+
+    An argument such as runs/$(date +%s) counts as the same, since a restart evaluates it again.
+    """
     present = recorder.inherited()
     for name, digests in record.get("variable_digests", {}).items():
         if set(digests).isdisjoint(digest_variable(present.get(name), arguments.given.job)):
             return False
     saved = arguments.CommandLine(record["arguments"], record.get("job", {}))
-    return saved.spelled_as(arguments.given) == arguments.given.words
+    return step_command.differ_only_by_clock(saved.spelled_as(arguments.given), arguments.given.words)
 
 
 def _is_restart(record: dict[str, Any]) -> bool:

@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import re
+import time
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -20,9 +21,31 @@ SUFFIX = ".command"  # of a step's file in the attempt's folder
 OF_ONE_NODE = re.compile(r"MPI_LOCAL(RANKID|NRANKS)|MPICH_INTERFACE_HOSTNAME|DBUS_SESSION_BUS_ADDRESS"
                          r"|(HYDI|MPIR_CVAR|I_MPI|MV2|PALS|ORTE|PRTE|SSH|XDG_SESSION)_\w+")
 
+# Seconds since 1970, or a date that starts with its year, perhaps with a time of day.
+TIME_STAMP = re.compile(r"(?<!\d)(1\d{9}|20\d\d(?:[-_.]?\d\d){2}(?:[-_T ]?\d\d(?:[-_:.]?\d\d){1,2})?)(?!\d)")
+RECENT_S = 3600  # a job script may read the clock some time before it starts the step
+
 
 def digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value).encode()).hexdigest()[:10]
+
+
+def _is_present_time(text: str) -> bool:
+    if not TIME_STAMP.fullmatch(text):
+        return False
+    digits = re.sub(r"\D", "", text)
+    form = "%s" if text.startswith("1") else "%Y%m%d%H%M%S"
+    first, last = (time.strftime(form, time.localtime(time.time() - ago)) for ago in (RECENT_S, 0))
+    return first[:len(digits)] <= digits <= last
+
+
+def differ_only_by_clock(saved: list[str], present: list[str]) -> bool:
+    """Returns whether two lists of arguments are equal, except where `present` has the present time.
+
+    Any other date may be a setting, as in a sweep over days.
+    """
+    old, new = (TIME_STAMP.split("\0".join(words)) for words in (saved, present))
+    return len(old) == len(new) and all(a == b or _is_present_time(b) for a, b in zip(old, new, strict=True))
 
 
 def _is_of_one_node(name: str) -> bool:

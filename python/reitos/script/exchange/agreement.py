@@ -24,8 +24,9 @@ Each method of Board is one atomic step. A step for a round that is over changes
 from __future__ import annotations
 
 import enum
+import itertools
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 Counts = dict[str, int]
 IDLE, MEETING, SAVING = "idle", "meeting", "saving"
@@ -179,7 +180,7 @@ class Board:
 class Holding:
     """What one rank has when the job starts."""
 
-    sizes: dict[str, int]  # by generation: the number of ranks that took it
+    sizes: dict[str, int]  # by generation, the oldest first: the number of ranks that took it
     has_run: bool  # its run file exists
     has_saved: bool  # its run file says that it has had a savepoint
     had_common: bool  # one of its savepoints was taken when all ranks had an earlier one
@@ -198,18 +199,30 @@ class Start:
 
 def previous_common(holdings: Sequence[Holding]) -> str:
     """Returns the generation that all ranks have before their newest common one, or an empty string."""
-    newest = newest_common(holding.sizes for holding in holdings)
-    return newest_common(holding.sizes.keys() - {newest} for holding in holdings)
+    newest = _newest_of_same_size(holdings)
+    return _newest_of_same_size([replace(each, sizes=each.sizes | {newest: 0}) for each in holdings])
+
+
+def _newest_of_same_size(holdings: Sequence[Holding]) -> str:
+    return newest_common([name for name, size in each.sizes.items() if size == len(holdings)]
+                         for each in holdings)
+
+
+def list_of_other_sizes(holdings: Sequence[Holding]) -> list[str]:
+    """Returns what another number of ranks has saved since the job's last generation, the newest first."""
+    common = _newest_of_same_size(holdings)
+    newer = itertools.takewhile(common.__ne__, reversed(holdings[0].sizes))
+    return [name for name in newer if holdings[0].sizes[name] != len(holdings)]
 
 
 def choose(holdings: Sequence[Holding]) -> Start:
     """Only a job that was killed before all had stored its first generation may start over."""
     sizes = {generation: size for holding in holdings for generation, size in holding.sizes.items()}
+    last_number = max(map(number_of, sizes), default=0)
+    if generation := _newest_of_same_size(holdings):
+        return Start(generation, last_number=last_number)
     if other := set(sizes.values()) - {len(holdings)}:
         return Start(other_size=max(other))
-    last_number = max(map(number_of, sizes), default=0)
-    if generation := newest_common(holding.sizes for holding in holdings):
-        return Start(generation, last_number=last_number)
     empty = [rank for rank, holding in enumerate(holdings) if not holding.sizes]
     if any(holding.had_common for holding in holdings):
         behind = [rank for rank, holding in enumerate(holdings) if max(sizes) not in holding.sizes]

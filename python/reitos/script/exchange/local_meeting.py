@@ -75,6 +75,15 @@ def _wrap(c10d: Any) -> None:
     RENDEZVOUS.replace(c10d, "rendezvous", rendezvous)
 
 
+def given_number(name: str, value: int, url: str) -> int:
+    """Returns the "rank" or "world_size" of a rendezvous from its argument, URL or environment, or else -1."""
+    if value >= 0:
+        return value
+    query = dict(urllib.parse.parse_qsl(urllib.parse.urlparse(url).query))
+    text = query.get(name, os.environ.get(name.upper(), ""))
+    return int(text) if text.isdecimal() else -1
+
+
 def follow_rendezvous(job: Job, ignore: Callable[[str], None], stop_saving: Callable[[str], None]) -> None:
     """The saved port may be taken by now, and a rendezvous file has the addresses of dead ranks.
 
@@ -83,20 +92,15 @@ def follow_rendezvous(job: Job, ignore: Callable[[str], None], stop_saving: Call
     global _follow
     numbers = itertools.count()
 
-    def given(name: str, value: int, query: dict[str, str]) -> int:
-        text = str(value) if value >= 0 else query.get(name, os.environ.get(name.upper(), ""))
-        return int(text) if text.isdecimal() else -1
-
     def follow(url: str, rank: int, world_size: int) -> tuple[str, int, int]:
         parts = urllib.parse.urlparse(url)
-        query = dict(urllib.parse.parse_qsl(parts.query))
         if parts.scheme == "file":
             ignore(os.path.realpath(parts.path))
-        if given("world_size", world_size, query) != job.size:
+        if given_number("world_size", world_size, url) != job.size:
             stop_saving(message("process-group-differs"))
         elif job.is_repeated:
             own = f"/proc/self/fd/{os.open(job.folder, os.O_PATH | os.O_CLOEXEC)}"  # a URL cannot hold any path
-            return f"file://{own}/rendezvous{next(numbers)}", given("rank", rank, query), job.size
+            return f"file://{own}/rendezvous{next(numbers)}", given_number("rank", rank, url), job.size
         return url, rank, world_size
 
     if _follow is None:

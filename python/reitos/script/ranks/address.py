@@ -15,11 +15,11 @@ import functools
 import os
 import socket
 import sys
-import urllib.parse
 from typing import Any
 
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
+from reitos.script.exchange.local_meeting import given_number
 from reitos.state.process import environment
 from reitos.state.pytorch.job_meeting import JobMeeting
 from reitos.state.pytorch.process_groups import C10D
@@ -31,15 +31,6 @@ STORE_TIMEOUT = datetime.timedelta(minutes=30)  # PyTorch's default
 
 RENDEZVOUS = Patch("The rendezvous of torch.distributed.init_process_group",
                    "In a rank that continues: replaces the address of the earlier allocation.")
-
-
-def given_number(name: str, value: int, url: str) -> int:
-    """Returns the "rank" or "world_size" of a rendezvous from its argument, URL or environment, or else -1."""
-    if value >= 0:
-        return value
-    query = dict(urllib.parse.parse_qsl(urllib.parse.urlparse(url).query))
-    text = query.get(name, os.environ.get(name.upper(), ""))
-    return int(text) if text.isdecimal() else -1
 
 
 def _update_variables(host: str) -> None:

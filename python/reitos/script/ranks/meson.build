@@ -7,6 +7,7 @@ module_files = files(
   'mpi_calls.py',
   'notices.py',
   'other_channels.py',
+  'other_size.py',
   'rank.py',
   'roll_call.py',
   'rounds.py',

@@ -18,7 +18,7 @@ import contextlib
 import math
 import os
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
@@ -53,7 +53,7 @@ from reitos.script.exchange.agreement import (
 )
 from reitos.script.exchange.meeting import Absent, Meeting, count_restarts, pace, raise_alarm
 from reitos.script.exchange.store import LauncherStore, Store
-from reitos.script.ranks import hosts, layout, mpi_calls
+from reitos.script.ranks import hosts, layout, mpi_calls, other_size
 from reitos.script.ranks.address import PresentAddress
 from reitos.script.ranks.mirrored import Mirrored
 from reitos.script.ranks.notices import CONTINUING_CODES, describe_absence, name_ranks, topic_of
@@ -64,6 +64,7 @@ from reitos.script.ranks.shared_undo import SharedUndo
 from reitos.script.recovery import stale_savepoint
 from reitos.script.recovery.fallback import Fallback
 from reitos.state.adapters import _torch_distributed as distributed
+from reitos.state.common import continue_options
 from reitos.state.common.own_time import PeerTime
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
@@ -136,6 +137,7 @@ class RankProcess:
         self._set_up: SetUpRound | None = None  # while the set-up runs again
         self._libraries: set[str] = set()  # in use, with state that only the set-up can make
         self._saved_libraries: list[str] = []  # those of the savepoint that it continues from
+        self._resized: Autosave | None = None  # that savepoint, if another number of ranks has taken it
         self._program, self._token = program, os.urandom(4).hex()
         self._mirrored = Mirrored(keeper.ask_about_stored) if job.spans_hosts else None
         self._awaits_mirror = self._awaits_others = False  # at its end
@@ -208,7 +210,7 @@ class RankProcess:
     # ---- starting ----
 
     def _read_stock(self, key: str) -> dict[str, Stored]:
-        """Returns the stored savepoints by generation. Raises Refusal or Closed."""
+        """Returns the stored savepoints by generation, the oldest first. Raises Refusal or Closed."""
         ask = self._keeper.ask_about_stored
         try:
             names = savepoints.current_names(ask)
@@ -217,12 +219,11 @@ class RankProcess:
                 return {}
             raise
         stock = {}
-        for name in names.keys() & savepoint_names(key)[:2]:
-            label = Autosave.read(ask, names[name]).ranks
-            if label is None and self._job.folder:  # rank 0 took it before it started the others
+        for name in sorted(names.keys() & savepoint_names(key)[:2], key=names.__getitem__):
+            found = Autosave.read(ask, names[name])
+            if found.ranks is None and self._job.folder:  # rank 0 took it before it started the others
                 continue
-            if label is None:
-                raise Refusal(message("saved-without-launcher"))
+            label = other_size.label_of(found)
             stock[label["generation"]] = Stored(name, names[name], label)
         return stock
 
@@ -231,7 +232,8 @@ class RankProcess:
         execution = self._cell.execution
         replaced = execution.last_name if self._cell.durability.holds_exact else None
         stock = self._read_stock(execution.key)
-        return {generation: each for generation, each in stock.items() if each.name != replaced}
+        return {generation: each for generation, each in stock.items()
+                if each.name != replaced and each.label["size"] == self._job.size}
 
     def _read_first_stock(self, key: str) -> dict[str, Stored]:
         if self._mirrored is None:
@@ -241,11 +243,13 @@ class RankProcess:
         self._mirrored.assume(each.label["follows"] for each in stock.values())
         return {generation: each for generation, each in stock.items() if self._mirrored.is_whole(each.version)}
 
-    def find_savepoint(self, file: RunFile, choice: SavepointChoice) -> Autosave | None:
+    def find_savepoint(self, file: RunFile, choice: SavepointChoice,
+                       find_source: Callable[[str, int], Autosave | None]) -> Autosave | None:
         """Returns this rank's part of the chosen generation, or else of the newest common one.
 
-        Raises Refused, Refusal or Closed.
+        find_source() is OtherSize.find(). Raises Refused, Refusal or Closed.
         """
+        self._find_source = find_source
         fallback = self._fallback
         fallback.watch(self._meeting)
         stock = self._read_first_stock(file.key) if file.earlier and not fallback.is_exhausted else {}
@@ -267,7 +271,9 @@ class RankProcess:
             report(message("ranks-unsaved", why=self._obstacle))
             return None
         try:
-            return self._find_chosen(choice, holdings) or self._find_newest(stock, holdings, file)
+            return (self._find_chosen(choice, holdings)
+                    or self._find_resized(agreement.list_of_other_sizes(holdings), holdings)
+                    or self._find_newest(stock, holdings, file))
         except NotResumable as error:
             raise Refused(message("ranks-cannot-continue", why=error, start_over=file.advise(error))) from error
 
@@ -285,6 +291,18 @@ class RankProcess:
             report(self._warning)
         self._expect(label)
         return found
+
+    def _find_resized(self, generations: list[str], holdings: list[Holding]) -> Autosave | None:
+        """Returns this rank's source in the first of rank 0's generations that all ranks can read whole."""
+        for generation in generations:
+            found = self._find_source(generation, holdings[0].sizes[generation])
+            if not self._undo.gather(f"unreadable {generation}", [] if found else [generation]):
+                assert found is not None
+                self._last_number = max(agreement.number_of(name) for each in holdings for name in each.sizes)
+                self._resized = found
+                self._undo.kept_log = found.undo_log
+                return found
+        return None
 
     def _find_newest(self, stock: dict[str, Stored], holdings: list[Holding], file: RunFile) -> Autosave | None:
         fallback = self._fallback
@@ -309,11 +327,19 @@ class RankProcess:
             return None
         chosen = stock[start.generation]
         found = Autosave.read(self._keeper.ask, chosen.version)
+        if found.ranks is None:
+            raise Refusal(message("saved-without-launcher"))
         if not fallback.admits(found, self._undo.gather):
             return None
         if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
             return None
-        self._expect(chosen.label)
+        try:
+            self._expect(chosen.label)
+        except NotResumable:  # the ranks have other places on their hosts, which a new set-up can follow
+            is_elastic = continue_options.ELASTIC in continue_options.chosen()
+            if is_elastic and (source := self._find_resized([start.generation], holdings)):
+                return source
+            raise
         return replace(found, name=chosen.name, is_earlier=False, previous=None, point=None)
 
     def _expect(self, label: dict[str, Any]) -> None:
@@ -420,7 +446,7 @@ class RankProcess:
         if self._obstacle:
             raise NotResumable(self._obstacle)
         lacking = sorted(set(self._saved_libraries) - self._libraries)
-        if not lacking and not process_groups.can_follow_set_up():
+        if not lacking and not self._resized and not process_groups.can_follow_set_up():
             lacking = ["the same process groups"]
         if lacking and is_last:
             raise NotResumable(message("set-up-lacks-library", name=lacking[0]))
@@ -430,7 +456,7 @@ class RankProcess:
             is_agreed = self._set_up.await_others(is_last, self._pace(ROUND_TICK_S))
         except OSError as error:
             raise NotResumable(message("launcher-unreachable", why=error)) from error
-        if is_agreed:
+        if is_agreed and not self._resized:
             process_groups.follow_set_up()
         return is_agreed
 
@@ -621,6 +647,8 @@ class RankProcess:
         if generation:
             kept = self._stock[generation]
             self._cell.execution.last_name, self._undo.kept_log = kept.name, kept.label["log"]
+        elif self._resized and self._resized.name:  # the new ranks have no savepoint in common yet
+            self._cell.execution.last_name = self._resized.name
 
     def prepare_repeat(self) -> None:
         assert self._agreed
@@ -712,6 +740,11 @@ class RankProcess:
         return {"generation": generation, "follows": self._agreed.keep, "size": self._job.size, "log": log,
                 "groups": process_groups.describe(), "local_rank": layout.describe(self._job.local_rank),
                 "libraries": sorted(self._libraries)}
+
+    def end_rounds(self) -> dict[str, Any]:
+        """Prepares the save of the final state. Returns the label by which an export finds all ranks'."""
+        process_groups.has_script_ended = True
+        return {"generation": f"end-{self._attempt}", "size": self._job.size}
 
     def _await_captures(self, number: int, is_resumable: bool) -> Board:
         """Waits until the round has ended, or this rank is to exit at its savepoint. Raises OSError."""

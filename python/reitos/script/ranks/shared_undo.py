@@ -76,6 +76,7 @@ def merge(logs: Sequence[tuple[str, Changes]]) -> Changes:
             sightings.setdefault(path, []).append(name)
     for names in sightings.values():
         merged.add(_merge_name(names, merged))
+    merged.shared = {path for path, names in sightings.items() if len(names) > 1}
     for name in sorted(merged.names.values(), key=lambda name: name.seen_ns):
         if name.was is not None and name.was.kind == FILE and name.was.inode not in merged.originals:
             merged.add(_merge_original(name.was, logs))

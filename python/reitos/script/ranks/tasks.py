@@ -11,7 +11,7 @@ import os
 from dataclasses import dataclass
 from typing import NamedTuple
 
-ANCESTORS_MAX = 32
+from reitos.script.common import callers
 
 
 class Variables(NamedTuple):
@@ -30,7 +30,9 @@ MPICH = Variables("PMI_SIZE", "PMI_RANK", "MPI_LOCALRANKID", "MPI_LOCALNRANKS", 
 SLURM = Variables("SLURM_STEP_NUM_TASKS", "SLURM_PROCID", "SLURM_LOCALID", "SLURM_STEP_TASKS_PER_NODE",
                   ("SLURM_JOB_ID", "SLURM_STEP_ID", "SLURM_RESTART_COUNT"))
 DEEPSPEED = Variables("WORLD_SIZE", "RANK", "LOCAL_RANK", "LOCAL_SIZE", ("MASTER_ADDR", "MASTER_PORT"))
-LAUNCHERS = {OPEN_MPI: "mpirun", MPICH: "mpirun", SLURM: "srun", DEEPSPEED: "deepspeed"}
+# Only if torchrun does not share its store. PyTorch 2.16 lets a host join an elastic job only then.
+ELASTIC = DEEPSPEED._replace(local_size="LOCAL_WORLD_SIZE")
+LAUNCHERS = {OPEN_MPI: "mpirun", MPICH: "mpirun", SLURM: "srun", DEEPSPEED: "deepspeed", ELASTIC: "elastic"}
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,9 @@ def _read_number(name: str) -> int:
 
 def find_variables() -> Variables | None:
     """Returns those of the launcher that has started this process as one of several, if any has."""
-    if "CROSS_SIZE" in os.environ and DEEPSPEED.local_size in os.environ:
+    if os.environ.get("TORCHELASTIC_USE_AGENT_STORE") == "False":
+        variables = ELASTIC
+    elif "CROSS_SIZE" in os.environ and DEEPSPEED.local_size in os.environ:
         variables = DEEPSPEED
     elif OPEN_MPI.size in os.environ:
         variables = OPEN_MPI
@@ -64,15 +68,8 @@ def find_variables() -> Variables | None:
 
 def _find_mpiexec_address() -> str:
     """Returns the address of MPICH's mpiexec, which only the command line of its proxy has, or ""."""
-    pid = os.getppid()
-    for _ in range(ANCESTORS_MAX):
-        try:
-            with open(f"/proc/{pid}/cmdline", errors="replace") as file:
-                words = file.read().split("\0")
-            with open(f"/proc/{pid}/stat", errors="replace") as file:
-                pid = int(file.read().rpartition(")")[2].split()[1])
-        except OSError:  # there are no more ancestors
-            break
+    for process in callers.ancestors(os.getpid()):
+        words = os.fsdecode(callers.read_entry(process.pid, "cmdline")).split("\0")
         if words[0].endswith("pmi_proxy") and "--control-port" in words[:-1]:
             return words[words.index("--control-port") + 1]
     return ""
@@ -81,7 +78,7 @@ def _find_mpiexec_address() -> str:
 def find() -> Task | None:
     """Returns None unless this process is one of several tasks."""
     variables = find_variables()
-    if variables is None or "TORCHELASTIC_RUN_ID" in os.environ:
+    if variables is None or ("TORCHELASTIC_RUN_ID" in os.environ and variables is not ELASTIC):
         return None
     if variables is SLURM and "SLURM_PTY_PORT" in os.environ:  # only one task has the user's terminal
         return None

@@ -11,7 +11,7 @@ the next savepoint or an edit. If the first attempt had passed that step, the pr
 Only then does an exception count against a training's floor or last way, since it may be the program's own bug.
 
 The new run's file records the *kept* run, whose savepoints stay until the new one finishes. The command returns
-to it with REITOS_CONTINUE=kept, or by itself if nothing has been saved or written since.
+to it with --kept, or by itself if nothing has been saved or written since.
 
 Two kinds of process cannot replace themselves: one that is killed, as for lack of memory, and a rank that
 torch.multiprocessing has started or that uses MPI. They leave a record in the run file, and a later attempt
@@ -19,7 +19,7 @@ falls back.
 
 A refusal that the user can answer is no failure, and nor is a store that does not answer in time. Nor does a
 long training start over for a change that no way takes, because the user can undo it. With --from, --dry-run or
-REITOS_CONTINUE=kept, and on a return from the queue, any failure remains a refusal.
+--kept, and on a return from the queue, any failure remains a refusal.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ class InputWatch:
         self._add_words(named_files.words_in_code(code))
 
     def _may_search(self, path: str) -> bool:
-        return path != self._folder and self._rules.may_travel(path)
+        return path != self._folder and self._rules.is_ordinary(path)
 
     def _on_use(self, use: Use, path: str, earlier: Fingerprint | None) -> None:
         if use in (Use.READ, Use.CONNECT) and os.access(path, os.F_OK):
@@ -127,7 +127,7 @@ class InputWatch:
         if path in self._ignored or not os.path.isfile(path):
             return False
         try:
-            if not self._rules.may_travel(path):
+            if not self._rules.is_ordinary(path):
                 return False
             status = os.stat(path)
         except OSError:  # it has just been removed

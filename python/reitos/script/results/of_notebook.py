@@ -6,8 +6,10 @@ shows what these functions print, and recognizes the two exceptions by their nam
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+from pathlib import Path
 from typing import Any
 
 from reitos.kernel import current
@@ -17,6 +19,7 @@ from reitos.script.results.label import Label, identify_command
 from reitos.script.results.lookup import Lookup
 from reitos.script.steps.step_files import shown
 from reitos.state.common.record import Background, Cell
+from reitos.wording.messages import message
 
 _command = ""  # see identify_command(); empty unless this kernel's files go to a mirror
 
@@ -26,7 +29,7 @@ class ResultReturned(Exception):
 
 
 class ResultRefused(Exception):
-    """No cell is to run, and the command fails. The reason has been printed."""
+    """No further cell is to run, and the command fails. The reason has been printed."""
 
 
 class AfterLastCell(Background):
@@ -57,30 +60,36 @@ def begin(output: str, allows_errors: bool, is_lost: bool) -> None:
     cells = _read_cells(output)
     _command = identify_command(cells, allows_errors)
     watch = sending.follow_inputs(keeper, "\n".join(source for source, _ in cells), [], {output})
+    keeper.files.ignored.add(output)  # it changes during the run, and travels only with the result
     if not is_lost:
         return
     os.unlink(output)  # it stays lost if this attempt fails; the runner writes it again before any cell runs
     lookup = Lookup(keeper, watch, _command, "This notebook", _say,
                     how_to_run=f"delete {shown(output)} and repeat the command")
-    keeper.carrier.rules.output_notebook = output
     try:
         if lookup.return_files():
             raise ResultReturned
     except Refused as error:
         _say(str(error))
         raise ResultRefused from error
-    finally:
-        keeper.carrier.rules.output_notebook = ""
 
 
 def finish(output: str) -> None:
-    """Sends the result, and waits for the mirror. The runner has written all of `output`."""
+    """Sends the result once the runner has written all of `output`, and waits for it. Raises ResultRefused.
+
+    Until the result has arrived, an empty file makes the runner call this again, although no cell is left.
+    """
     keeper = current.keeper
-    if keeper is None or not _command or keeper.is_off or keeper.last_saved_cell is None:
-        return
-    carrier = keeper.require_carrier()
-    carrier.finish({output}, sending.flush_open_files())
-    cell = AfterLastCell(keeper.last_saved_cell, set())
-    cell.label = Label.of_this_run(_command, "", carrier.origin)
-    keeper.save_all(cell)
-    sending.await_arrival(keeper, _say)
+    unsent = Path(f"{output}.unsent")  # src/cli/commands/notebooks/run.c has this name too
+    if keeper and _command and not keeper.is_off and keeper.last_saved_cell:
+        with keeper.files.unobserved(), contextlib.suppress(OSError):  # the folder is read-only or full
+            unsent.touch()
+        carrier = keeper.require_carrier()
+        sending.list_files(carrier, {output}, _say)
+        cell = AfterLastCell(keeper.last_saved_cell, set())
+        cell.label = Label.of_this_run(_command, "", carrier.origin)
+        keeper.save_all(cell)
+        if why := sending.await_arrival(keeper, _say):
+            _say(message("result-not-mirrored", why=why))
+            raise ResultRefused
+    unsent.unlink(missing_ok=True)

@@ -21,7 +21,7 @@ from reitos.carry.manifest import FOLDER
 from reitos.kernel.keeper import Keeper
 from reitos.resources import job_values
 from reitos.script import Refused, report
-from reitos.script.common import job, launch
+from reitos.script.common import callers, job, launch
 from reitos.script.common.job import Attempt
 from reitos.script.common.run_file import RunFile
 from reitos.script.common.source import Script
@@ -129,10 +129,9 @@ class ScriptResult:
                                  self._watch.variable_names)
         return True
 
-    def report_unsent(self, why: str) -> None:
-        """Says that the finished run leaves no result, if it has files that end with this machine."""
-        if self.finish() and not self._are_files_on_cluster():
-            report(message("result-not-mirrored", why=why))
+    def has_local_files(self) -> bool:
+        """Returns whether the finished run has files that end with this machine."""
+        return bool(self.finish()) and not self._are_files_on_cluster()
 
     def _are_files_on_cluster(self) -> bool:
         """Returns whether the nodes of a batch job share all of the run's files, which then outlast the job."""
@@ -147,7 +146,11 @@ class ScriptResult:
         carrier = self._keeper.require_carrier()
         assert recorder.current is not None
         recorder.current.unaudited.collect()
-        carrier.finish(withheld=sending.flush_open_files())
+        console_logs = self._keeper.files.console_logs
+        logs = set(filter(carrier.rules.is_carried, console_logs))
+        if self._step and not self._step.is_alone:  # a log that all steps share must not stand in for one
+            logs.clear()
+        sending.list_files(carrier, logs, report, *console_logs, *callers.find_piped_logs())
         if not carrier.manifest.items and not carrier.manifest.left:
             return None
         return Label.of_this_run(self._command, self._file.key, carrier.origin)
@@ -156,7 +159,9 @@ class ScriptResult:
         """Records this rank's part of the result, for gather_ranks(). Raises OSError."""
         assert self._step is not None and self._step.size > 1
         if not self._has_all_ranks:
-            self.report_unsent(message("result-of-several-launchers"))
+            # This node's exit code stays 0, or the cluster would kill the nodes that are still finishing.
+            if self.has_local_files():
+                report(message("result-not-mirrored", why=message("result-of-several-launchers")))
             return
         carrier = self._keeper.require_carrier()
         self.finish()
@@ -186,12 +191,12 @@ def gather_ranks(keeper: Keeper, step: Step, file: RunFile) -> Label | None:
     return Label.of_this_run(first["command"], file.key, keeper.require_carrier().origin)
 
 
-def send(keeper: Keeper, label: Label, source: str, savepoints: list[str], drops_timeline: bool) -> None:
-    """Saves the result, which releases the named savepoints, and waits until the mirror has it."""
+def send(keeper: Keeper, label: Label, source: str, savepoints: list[str], drops_timeline: bool) -> str:
+    """Saves the result, which releases the named savepoints. Waits and returns as await_arrival() does."""
     cell = LastCell(source, keeper.cell_began, None, keeper.host)
     cell.label = label
     cell.error = None
     cell.drops_timeline = drops_timeline
     cell.autosave_names = dict.fromkeys(savepoints, False)
     keeper.save_files(cell)
-    sending.await_arrival(keeper, report)
+    return sending.await_arrival(keeper, report)

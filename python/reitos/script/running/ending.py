@@ -2,13 +2,15 @@
 
 A finished run releases them, with a result if it has one (results/). An unfinished run waits until the last one
 is stored and mirrored, and only then says that the command continues there. Either then waits for the process
-that holds the store, because a job's remaining processes are killed. A failure here is reported, and does not
-change the exit status. After SIGTERM, the stop's own deadline may cut any of these waits short.
+that holds the store, because a job's remaining processes are killed. A failure here is reported, and changes
+the exit status only if a finished run's files have not reached the mirror. After SIGTERM, the stop's own
+deadline may cut any of these waits short.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import threading
 from typing import TYPE_CHECKING
 
@@ -18,11 +20,12 @@ from reitos.autosave.saving.timeline import savepoints
 from reitos.kernel.final_save import KERNELS_SHARE
 from reitos.kernel.keeper import Keeper
 from reitos.script import report
-from reitos.script.common import mirror_wait
+from reitos.script.common import job, mirror_wait
 from reitos.script.common.run_file import RunFile
 from reitos.script.recovery import stale_savepoint
 from reitos.script.running.store_process import EXIT_S, StoreProcess
 from reitos.state.common.record import Cell, text_of
+from reitos.state.common.restored import describe_duration
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
@@ -49,6 +52,15 @@ def has_durable_savepoint(keeper: Keeper) -> bool:
     return bool(execution and execution.last_name and not keeper.is_storing and not keeper.store_error)
 
 
+def _replace_exit_code(code: int) -> None:
+    """Changes it from an exit handler, where os._exit() would skip the script's finalizers.
+
+    The C library calls exit(code) once Python has ended, and that call runs its remaining handlers.
+    """
+    libc = ctypes.CDLL(None)
+    libc.__cxa_atexit(libc.exit, ctypes.c_void_p(code), None)
+
+
 class Ending:
     """For the main thread, except where noted."""
 
@@ -59,6 +71,7 @@ class Ending:
         self.finishing = threading.Lock()  # held while a finished run is sent, so that SIGTERM waits for it
         self.spans_hosts = False  # such a job's ranks wait for the mirror in their own way
         self.is_finished = False
+        self.attempt = ""  # the folder of the command that this run is a step of
         self.drops_timeline = bool(script.notices_file)  # nobody can go back in the run once it has finished
         self._overdue_notice: str | None = None  # for a stop whose deadline passes now; None before the end
         if script.notices_file:  # a cell has started the script, and its kernel saves afterwards
@@ -109,15 +122,30 @@ class Ending:
         except (Refusal, Closed) as error:
             report(message("finished-run-not-released", why=error))
             if label:
-                report(message("result-not-mirrored", why=error))
+                self.fail_result(error)
 
     def _send_result(self, source: str, label: Label) -> None:
         from reitos.script.results import of_script
         try:
-            of_script.send(self._keeper, label, source, savepoint_names(self._keeper), self.drops_timeline)
+            names = savepoint_names(self._keeper)
+            why = of_script.send(self._keeper, label, source, names, self.drops_timeline)
         except (Exception, KeyboardInterrupt) as error:
             self._keeper.notices.log_error("cannot send the result")
-            report(message("result-not-mirrored", why=text_of(error)))
+            why = text_of(error)
+        if why:
+            self.fail_result(why)
+
+    def fail_result(self, why: object) -> None:
+        """Reports that the finished run's files have not reached the mirror, and makes `reitos run` fail.
+
+        A step still succeeds, because the rest of its command may upload the files. The command then fails.
+        """
+        report(message("result-not-mirrored", why=why))
+        if self.attempt:
+            with contextlib.suppress(OSError):  # the command has ended, or the disk is full
+                job.Attempt(self.attempt).is_first(job.NOT_MIRRORED)
+                return
+        _replace_exit_code(job.EXIT_NOT_MIRRORED)
 
     def secure_savepoint(self, ranks: RankProcess | None, is_quiet: bool) -> None:
         """Waits for the last savepoint, once, and says where the command continues unless `is_quiet`."""
@@ -177,6 +205,9 @@ class Ending:
             report(notice)
         elif not is_quiet:
             report(message("stop-without-savepoint"))
+            if (cell := self._keeper.running_cell) and (why := cell.protection.obstacle):
+                lost = describe_duration(cell.execution.work.read() - cell.execution.saved_work)
+                report(message("work-unsaved", duration=lost, why=why))
 
     def await_store(self) -> None:
         """From either thread."""

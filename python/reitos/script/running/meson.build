@@ -1,5 +1,6 @@
 module_files = files(
   '__init__.py',
+  'console_logs.py',
   'ending.py',
   'finalizers.py',
   'host.py',

@@ -31,6 +31,7 @@ from reitos.autosave.files.gaps import Gap
 from reitos.autosave.saving.running_cell import RunningCell
 from reitos.autosave.saving.timeline import savepoints
 from reitos.autosave.saving.timeline.execution import key_of
+from reitos.autosave.saving.timeline.execution import savepoint_names as exact_names
 from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.kernel import current
 from reitos.kernel.keeper import Keeper
@@ -57,6 +58,7 @@ from reitos.script.common.step import Step
 from reitos.script.recovery import stale_savepoint
 from reitos.script.recovery.fallback import Fallback
 from reitos.script.running import finalizers
+from reitos.script.running.console_logs import ConsoleLogs
 from reitos.script.running.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.running.host import ScriptHost
 from reitos.script.running.signals import HandledSignals
@@ -70,6 +72,7 @@ from reitos.state.common.errors import is_interrupt
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
+from reitos.state.frames import reentry
 from reitos.state.process import ambient, environment, modules, registries, secret_values
 from reitos.state.pytorch import launcher_calls
 from reitos.wording import details, losses
@@ -143,6 +146,8 @@ class Run:
         self.is_setup: Callable[[], bool] = lambda: False  # whether each machine must run it for itself
         self._result: ScriptResult | None = None
         self._is_step = False
+        self.step: Step | None = None
+        self._store_options = store_options
         self.job_attempt = ""  # the folder of the attempt in which it is a step
         self._loading = contextlib.ExitStack()  # has the answer of restarts.py
         self._is_restart = False  # nobody has submitted this attempt, so it continues as saved
@@ -172,9 +177,12 @@ class Run:
         self.status = ScriptStatus(self, keeper, file)
         keeper.stop_terms.can_save = lambda: self._ending.can_save(self._ranks, self.waits_for_ranks)
         keeper.identify(kernel_id, data)
-        streams = {os.path.realpath(f"/proc/self/fd/{fd}") for fd in (1, 2)}
-        keeper.files.ignored = {os.path.realpath(file.path), *streams}
-        keeper.files.console_logs = set(filter(os.path.isfile, streams))
+        self.logs = ConsoleLogs(keeper, file)
+        keeper.files.ignored = {os.path.realpath(file.path), *self.logs.streams}
+        keeper.files.console_logs = set(self.logs.files)
+        if not reitos.script.notices_file and not (rank and rank.number):  # a cell's command appends instead
+            self.capturing.subscribe(self.logs.record)
+        self.capturing.subscribe(self.logs.check_redirection)
         native_crashes.report_to_stderr()
         run_identity.announce(script, file)
         names.script_sources[:], mark.script_folder = ("", script.text), os.getcwd()
@@ -231,6 +239,7 @@ class Run:
         Call it before prepare(). Without this call, the run leaves no result either. Raises Refused.
         """
         self._is_step = step is not None
+        self._ending.attempt = step.attempt if step else ""
         if self.fork.is_fork or not self._sends_files():  # its command alone does not give a fork's result
             return False
         from reitos.script.results.of_script import ScriptResult
@@ -272,7 +281,8 @@ class Run:
         if file.kept and not self.choice.version and self._is_kept_wanted():
             file.try_kept()
         if self._ranks:
-            if chosen := self._ranks.find_savepoint(file, self.choice):
+            chosen = self._ranks.find_savepoint(file, self.choice, self._find_resized)
+            if chosen and file.earlier:
                 file.require_same(self._script)
             return chosen
         if file.earlier is None:
@@ -283,6 +293,27 @@ class Run:
         if self._has_saved_with_own_ranks():
             return self._find_with_own_ranks()
         return self._find_alone()
+
+    def _find_resized(self, generation: str, size: int) -> Autosave | None:
+        """Returns this rank's source among the savepoints of `size` ranks, if it can read them all."""
+        from reitos.script.ranks.other_size import OtherSize
+        if self.step is None or self._own_ranks:
+            return None
+        return OtherSize(self._keeper.ask, self._store_options, self._file, self.step.path, self.step.number,
+                         self.step.size).find(generation, size)
+
+    def _resize_alone(self) -> Autosave | None:
+        """Returns the newest savepoint that a single process can take from several ranks. Raises Refused."""
+        names = savepoints.current_names(self._keeper.ask)
+        own = names.keys() & exact_names(self._file.key)[:2]
+        for version in sorted(map(names.__getitem__, own), reverse=True):
+            found = Autosave.read(self._keeper.ask, version)
+            if not found.ranks or found.ranks["size"] == 1:
+                return found
+            size = found.ranks["size"]
+            if source := self._find_resized(found.ranks["generation"], size):
+                return source
+        raise Refused(launch.describe_other_size(size, 1, self._file.path, self._file.pattern))
 
     def _is_kept_wanted(self) -> bool:
         """Returns whether the user has chosen the kept run, or the run in its place has no savepoint."""
@@ -312,6 +343,8 @@ class Run:
         found = self._read_savepoint(file.key)
         if found and not found.obstacle:
             file.require_same(self._script)
+            if found.ranks and found.ranks["size"] > 1:
+                return self._resize_alone()
             if not self.fallback.admits(found, evidence.alone):
                 return None
             if stale_savepoint.starts_with_reserve(found, keeper.files, file, self._script):
@@ -354,7 +387,7 @@ class Run:
         ranks, found = self._become_rank(own_ranks.start_again(self._file.key)), None
         self._own_ranks = own_ranks
         try:
-            found = ranks.find_savepoint(self._file, self.choice)
+            found = ranks.find_savepoint(self._file, self.choice, self._find_resized)
         finally:
             if found is None:
                 own_ranks.abandon()
@@ -406,6 +439,8 @@ class Run:
         """Returns the savepoint to load, if any. Raises Refused."""
         try:
             found = self._find_savepoint()
+            if found and found.resize:
+                self._require_resizable(found)
             self.fork.require_continuing(found)
             self.choice.keep_progress(found)
             run_identity.note_earlier(self._file, bool(found))
@@ -438,11 +473,15 @@ class Run:
         keeper.check_store()
         if found:
             journal.run_start_ns = earlier_attempts.first_start(self._file.record)
+            with keeper.files.unobserved():
+                self.logs.restore()
         else:
             self._require_space()
         self._settle_command_files(bool(found and not found.fork))
         rebuilds_because = ""
-        if found:
+        if found and found.resize:
+            rebuilds_because = message("ranks-differ")
+        elif found:
             self.fallback.watch(None)
             rebuilds_because = self.fallback.choose_way(found, keeper.gather)
             if rebuilds_because and found.fork:
@@ -464,6 +503,18 @@ class Run:
                 raise Refused(self._describe_failure(failure))
         return tree
 
+    def _require_resizable(self, found: Autosave) -> None:
+        """Raises Refused unless the savepoint can go to another number of ranks. A later failure is one too."""
+        assert found.resize is not None
+        self.fallback.finish()
+        self.fallback.is_allowed = False
+        libraries = (found.ranks or {}).get("libraries")
+        if libraries or not found.trains:
+            why = message("made-by-set-up", name=libraries[0]) if libraries else message("ranks-not-training")
+            raise Refused(message("ranks-not-changed", why=why, saved=len(found.resize.parts)))
+        if not self._file.earlier:
+            self._file.begin(self._script)
+
     def _require_space(self) -> None:
         """Refuses a new start that would stop at an earlier result. It precedes any change to the run file."""
         if self.rank or continue_options.KEEP_FILES in continue_options.chosen():  # the other ranks would go on
@@ -473,10 +524,10 @@ class Run:
 
     def _settle_command_files(self, is_continued: bool) -> None:
         """Takes back the run's files that its job's command has deleted or overwritten. Raises OSError."""
-        if self.job_attempt and earlier_attempts.of_job(self.job_attempt):
+        if self.step and earlier_attempts.of_job(self.job_attempt):
             from reitos.script.steps import command_files
             command_files.settle(Attempt(self.job_attempt), self._file.record if is_continued else None,
-                                 self._keeper.files.console_logs)
+                                 self._keeper.files.console_logs, self.step.path)
 
     def _keep_earlier_files(self, is_continued: bool) -> None:
         """Makes a new start keep the files of unfinished attempts. A savepoint has these periods already."""
@@ -499,8 +550,10 @@ class Run:
         self.fallback.read_record()
         if started and started.start_over:
             self._file.pattern = started.start_over
-        elif self.rank:
-            self._file.pattern = f"{os.path.relpath(self.rank.step)}.rank*.resume"
+        elif self.step and (self.rank or ".rank" in os.path.basename(self._file.path)):
+            was_alone = os.path.exists(f"{self.step.path}.resume")  # see Choice.adopt()
+            ending = ".*resume" if was_alone else ".rank*.resume"
+            self._file.pattern = os.path.relpath(self.step.path) + ending
         try:
             found = self._choose_savepoint()
             tree = self._load(found)
@@ -520,6 +573,8 @@ class Run:
                 self._time_limit.follow(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
+            for event in cell.saved, cell.rebuilding.loaded, reentry.arrived:
+                event.subscribe(cell.note_last_calls)
             cell.further_steps.securing.subscribe(self.secure_savepoint)
             cell.witness.differed.subscribe(self._on_difference)
         self.has_continued = found is not None
@@ -566,7 +621,9 @@ class Run:
 
     def _abandon_set_up(self, why: str) -> NoReturn:
         """Takes the next way after a set-up has failed. If there is none, nothing more of the program runs."""
-        failure = self._describe_failure(message("cannot-continue", why=why))
+        from reitos.autosave.planning import report as plan_report
+        is_whole = losses.code_of(why) == "ranks-not-changed" or plan_report.find_field(why)
+        failure = self._describe_failure(why if is_whole else message("cannot-continue", why=why))
         try:
             if losses.code_of(why) != "real-set-up-failed":  # which the user can answer
                 self.fallback.fail(why)
@@ -640,6 +697,19 @@ class Run:
                 cell.close()
             if self._ranks:
                 self._ranks.leave()
+            if cell:
+                if self._has_succeeded and self._keeps_final_state():
+                    with contextlib.suppress(Closed):  # the release of the savepoints reports it
+                        self._keeper.poll()  # the run that served the store may have ended since the last save
+                        self._keeper.connect()
+                        cell.save_final_state(self._ranks.end_rounds() if self._ranks else None)
+                cell.last_calls.clear()
+
+    def _keeps_final_state(self) -> bool:
+        """Returns whether the run has savepoints, and they will be kept for a while after it has finished."""
+        if self._ending.drops_timeline or (self._ranks and self._ranks.job.launcher == "parent"):
+            return False
+        return self.has_saved() and not self.is_ending_early() and self._store.is_reachable()
 
     def _before_savepoint(self) -> None:
         keeper = self._keeper
@@ -768,7 +838,8 @@ class Run:
             return None
         try:
             if is_reading_input(self._script.text):  # nothing tells whether another run gets the same
-                self._result.report_unsent(message("result-depends-on-input"))
+                if self._result.has_local_files():
+                    self._ending.fail_result(message("result-depends-on-input"))
                 return None
             if self.rank:
                 self._result.leave_to_launcher()
@@ -777,7 +848,7 @@ class Run:
                 self._own_ranks.await_end()
             return self._result.finish()
         except OSError as error:
-            report(message("result-not-mirrored", why=error))
+            self._ending.fail_result(error)
             return None
 
     def note_savepoint(self) -> None:
@@ -851,6 +922,7 @@ class Run:
     def discard(self, step: Step) -> None:
         """In place of prepare() and execute(): finishes the run of a rank whose launcher has succeeded."""
         atexit.unregister(self._at_exit)
+        self._ending.attempt = step.attempt
         self._ending.end_for_others(is_launchers_rank=bool(step.member))
         label = None
         if step.seals and self._sends_files():

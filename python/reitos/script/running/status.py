@@ -12,23 +12,30 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from reitos import _state, script
+from reitos.autosave.files.checks.outputs import is_result
+from reitos.autosave.files.inputs import recorder
 from reitos.autosave.frames import progress
 from reitos.autosave.saving.status import launch_command
 from reitos.autosave.saving.status.attempts import Attempts
 from reitos.autosave.saving.status.launch_command import as_text
 from reitos.autosave.saving.status.progress_watch import ProgressWatch
 from reitos.autosave.saving.status.publisher import TICK_S, Publisher
+from reitos.autosave.saving.status.record_file import Record
 from reitos.autosave.saving.status.stall_report import Membership
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
 from reitos.script.common import callers, failures
 from reitos.script.common.run_file import RunFile
 from reitos.script.running.script_pause import ScriptPause
+from reitos.state.common.restored import describe_duration
+from reitos.state.common.timers import timers
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.running.in_program import ProgramDrill
     from reitos.script.running.run import Run
 
+OUTPUTS_MAX = 8  # they must fit into the status file
 STREAMS = Patch("sys.stdout.write, sys.stderr.write",
                 "In a script, copies the end of the output, whose last line `reitos runs` shows.")
 
@@ -81,6 +88,8 @@ class ScriptStatus:
         self._drill: ProgramDrill | None = None
         self._launch_id = ""
         self._supervisor = ""
+        self._is_intact = True  # the run has removed none of its inputs
+        self._outputs: list[str] = []
         self._tenant = os.environ.get("REITOS_GATE_TENANT")  # its name in the queue
 
     def _is_of_cell(self) -> bool:
@@ -92,7 +101,7 @@ class ScriptStatus:
         path = as_text(self._file.path)
         return {"kind": "script", "host": os.uname().nodename, "script": as_text(self._run.script.path),
                 "run_file": path, "job": os.path.dirname(origin.get("attempt", "")) or None,
-                "step": as_text(rank.step) if rank else path.removesuffix(".resume"),
+                "step": as_text(rank.step) if rank else path.removesuffix(".resume").removesuffix(".rank0"),
                 "rank": rank.number if rank else 0, "ranks": rank.size if rank else 1,
                 "of_cell": self._is_of_cell(), "command": launch_command.describe(origin)}
 
@@ -116,6 +125,13 @@ class ScriptStatus:
             self._publisher.stalls.watch.inherit(earlier)
         else:
             self._publisher.attempts.forget()
+
+    def _report_lost_work(self, earlier: Record) -> None:
+        """Says how long the last attempt had worked without a savepoint. One rank speaks for all."""
+        if (why := earlier.get("obstacle")) and not self._origin["rank"]:
+            lost = earlier["attempts"]["list"][-1]["work_to"] - earlier["saved_work"]
+            if lost >= timers.overdue_min_s:
+                script.report(message("work-unsaved", duration=describe_duration(lost), why=why))
 
     @contextlib.contextmanager
     def starting(self) -> Iterator[None]:
@@ -153,6 +169,8 @@ class ScriptStatus:
         assert self._publisher and self._output and self._pause
         cell = self._run.cell
         self._follow_earlier_attempt()
+        if self._run.has_continued and not self._run.choice.version:
+            self._report_lost_work(self._publisher.earlier)
         if cell is not None:
             cell.execution.describe_attempts = self._publisher.capture_attempts
             cell.execution.origin = self._origin
@@ -162,6 +180,22 @@ class ScriptStatus:
             self._publisher.cell = cell
         if self._drill:
             self._drill.follow(cell, self._run)
+        if self._supervisor and not self._run.has_continued:
+            self._keeper.files.removing.subscribe(self._on_removal)
+            self._keeper.files.opening.subscribe(self._on_opening)
+
+    def _on_opening(self, path: str) -> None:
+        """Tells the supervisor of the run's first outputs, which a new start would find."""
+        is_new = len(self._outputs) < OUTPUTS_MAX and path not in self._outputs
+        if self._publisher and is_new and is_result(path):
+            self._outputs = [*self._outputs, as_text(path)]  # the publisher compares it with the last
+            self._publisher.publish(outputs=self._outputs)
+
+    def _on_removal(self, path: str) -> None:
+        """Tells the supervisor of the first input that the run removes, which a new start would lack."""
+        if self._is_intact and self._publisher and recorder.current and path in recorder.current.record.files:
+            self._is_intact = False
+            self._publisher.publish(consumed=path)
 
     def _tick(self) -> None:
         """For the timer's thread."""

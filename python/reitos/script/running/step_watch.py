@@ -117,7 +117,7 @@ class StepWatch:
 
     def _report_differences(self) -> None:
         is_forwarded = not FORWARDERS.isdisjoint(self._attempt.own_variables())
-        if not self._attempt.has_stream(1) and not is_forwarded:
+        if not (self._attempt.has_stream(1) or is_forwarded or self._run.logs.knows_output):
             report(message("redirected-output-incomplete"))
         if self._rewritten and continue_options.APPLY not in continue_options.chosen():
             start_over = message("start-run-over", path=step_files.shown(self._attempt.folder))

@@ -17,7 +17,7 @@ import time
 
 from reitos import _state, programs
 from reitos.kernel.keeper import Keeper
-from reitos.script import report
+from reitos.script import Refused, report
 from reitos.state.daemon.channel import Descriptor
 from reitos.wording.messages import message
 
@@ -27,6 +27,16 @@ DELAY_MIN_S = 0.5
 DELAY_MAX_S = 60
 EXIT_S = 150  # the mirror gets two minutes
 GREETING_MAX = 4096
+
+
+def await_loading(control: int) -> None:
+    """Waits until the first process has loaded the store, which takes only file I/O. Raises Refused.
+
+    If the process has died instead, StoreProcess starts another.
+    """
+    code, _, text = os.read(control, GREETING_MAX).decode(errors="replace").partition(" ")
+    if code.startswith("-"):
+        raise Refused(text)
 
 
 class StoreProcess:
@@ -77,9 +87,10 @@ class StoreProcess:
         if code != "0":
             self._report_failure(text)
             return
+        if not self._is_running:  # otherwise it is the first process, for which nobody has waited
+            report(message("store-process-restarted"))
         self._is_running = True
         self._has_reported_failure = False
-        report(message("store-process-restarted"))
 
     def _report_failure(self, why: object) -> None:
         if not self._has_reported_failure:

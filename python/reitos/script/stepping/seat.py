@@ -90,12 +90,13 @@ class Seat:
         if self.handover and self.handover.held:
             held_files.adopt([f"/proc/self/fd/{fd}" for fd in self.handover.held])
         accepting = options.CHANGED_CODE, options.CHANGED_MODULES, options.INEXACT
-        gate.begin_return()
+        gate.set_returning(True)
         try:
             with options.answering(options.AS_SAVED, "", without=accepting):
                 yield
         finally:
-            self._waited += gate.end_return()
+            gate.set_returning(False)
+            self._waited += gate.waited_seconds()
 
     def release_files(self) -> None:
         """Closes the descriptors that the earlier program has left, once the savepoint is loaded."""

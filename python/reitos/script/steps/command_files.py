@@ -28,6 +28,7 @@ from reitos.script import report
 from reitos.script.common import earlier_attempts, job
 from reitos.script.common.earlier_attempts import Period
 from reitos.script.common.job import Attempt
+from reitos.script.steps import step_files
 from reitos.state.common.ignored_paths import is_followed
 from reitos.state.common.restored import abridged
 from reitos.wording.messages import message
@@ -92,10 +93,13 @@ def _return_files(files: list[Kept], prepared: Period, streams: Collection[str])
         report(message("command-files-returned", files=abridged(sorted(map(shown, returned)))))
 
 
-def settle(attempt: Attempt, run: dict[str, Any] | None = None, streams: Collection[str] = ()) -> None:
+def settle(attempt: Attempt, run: dict[str, Any] | None = None, streams: Collection[str] = (),
+           step: str = "") -> None:
     """run: the run file's record of a step that is about to load its savepoint.
 
     streams: where that step's standard output and error go.
+    step: the start of the paths of its files. An input that the command has prepared again stays, since the
+    kept version may be the next setting of a sweep.
     """
     journal = journal_of(attempt)
     journal.open()
@@ -111,7 +115,9 @@ def settle(attempt: Attempt, run: dict[str, Any] | None = None, streams: Collect
         if run:
             files = [Kept(*fields) for fields in index["files"]]
             key, started_ns = run["reitos_run"], run.get("started_ns", 0)
-            newer = [each for each in files if each.mtime_ns > started_ns]
+            facts = step_files.read_facts(step, takes_last=True)
+            newer = [each for each in files
+                     if each.mtime_ns > started_ns and not step_files.is_intact_input(each.path, facts)]
             _return_files(newer, Period(*index.get(key, (0, 0))), streams)
             index["files"] = [each for each in files if each.mtime_ns <= started_ns]
             index[key] = attempt.started_ns, time.time_ns()

@@ -2,6 +2,7 @@
 
 Only success releases anything. After a failure or a signal, the run files and the records of finished steps
 stay for the next attempt. An error here is reported, leaves files behind, and does not change an exit status.
+This process exits with EXIT_NOT_MIRRORED if the command is to fail because a step's files have stayed behind.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 from reitos import programs
 from reitos.script import report
 from reitos.script.back import of_job
-from reitos.script.common import callers, earlier_attempts, outcomes, run_file
+from reitos.script.common import callers, earlier_attempts, job, outcomes, run_file
 from reitos.script.common.earlier_attempts import EarlierAttempts
 from reitos.script.common.job import DONE, VARIABLE, WRITES, Attempt, Member, forget
 from reitos.script.common.notify import notify
@@ -67,7 +69,11 @@ def _finish_step(attempt: Attempt, ranks: list[Member]) -> None:
         _release(attempt, rank, seals=is_whole and rank is ranks[0])
         rank.outcome = "finished"
         attempt.record(rank)
-    if not glob.glob(f"{glob.escape(step)}.rank*.resume"):
+    _remove_shared_files(step)
+
+
+def _remove_shared_files(step: str) -> None:
+    if not glob.glob(f"{glob.escape(step)}.*resume"):
         for path in glob.glob(f"{glob.escape(step)}.ranks*"):
             _remove(path)
 
@@ -82,6 +88,17 @@ def finish_ranks(attempt: Attempt, launcher: str) -> None:
                 _finish_step(attempt, together)
     except (OSError, subprocess.SubprocessError) as error:
         report(message("finished-ranks-not-released", why=error))
+
+
+def _release_former_ranks(attempt: Attempt) -> None:
+    """Releases the runs of the ranks that a finished step had before it continued with fewer."""
+    members = attempt.members()
+    for last in {member.step: member for member in members if member.step}.values():
+        if not any(os.path.exists(each.run_file) for each in members if each.step == last.step):
+            for path in glob.glob(f"{glob.escape(last.step)}.rank*.resume"):
+                if int(path.rpartition(".rank")[2].removesuffix(".resume")) >= last.size:
+                    _release(attempt, replace(last, run_file=path), seals=False)
+            _remove_shared_files(last.step)
 
 
 def await_stores(attempt: Attempt, launcher: str | None = None) -> None:
@@ -193,6 +210,7 @@ def _describe_failure(attempt: Attempt, code: int) -> str:
 def main() -> None:
     path, status, signalled, name, seconds, notify_command = sys.argv[1:]
     code = os.waitstatus_to_exitcode(int(status))
+    lacks_result = False
     try:
         attempt = Attempt(path)
         if signalled in ("relayed", "terminated"):
@@ -204,11 +222,16 @@ def main() -> None:
         of_job.after_command(attempt)
         if code == 0:
             finish_ranks(attempt, "")
+            _release_former_ranks(attempt)
+            lacks_result = os.path.exists(f"{path}/{job.NOT_MIRRORED}")
         if notify_command and (code == 0 or not signalled):
             failure = _describe_failure(attempt, code)
             notify(notify_command, attempt.settings["data"], name, int(seconds), failure)
         has_succeeded = code == 0 and not signalled
-        _record_outcome(attempt, has_succeeded)
+        if signalled != "dry-run":
+            _record_outcome(attempt, has_succeeded)
         _clean_up(attempt, has_succeeded)
-    except OSError as error:
+    except (OSError, subprocess.SubprocessError) as error:
         report(message("run-folder-not-removed", folder=os.path.dirname(path), why=error))
+    if lacks_result:
+        sys.exit(job.EXIT_NOT_MIRRORED)

@@ -15,7 +15,7 @@ import itertools
 import os
 
 from reitos.script.back import of_job
-from reitos.script.common import outcomes
+from reitos.script.common import launch, outcomes
 from reitos.script.common.job import DONE, FILES, Attempt, Member, read_json, write_json
 from reitos.wording import losses
 from reitos.wording.messages import message
@@ -47,6 +47,9 @@ class Choice:
         member.step = step
         member.name = os.path.basename(member.step) + self._suffix
         member.run_file = f"{member.step}{self._suffix}.resume"
+        if self._suffix in ("", ".rank0"):  # rank 0 and a single process continue each other's run
+            paths = f"{step}.resume", f"{step}.rank0.resume"
+            member.run_file = next(filter(launch.has_saved, (member.run_file, *paths)), member.run_file)
         self._attempt.record(member)
 
     def _note_deaths(self, member: Member) -> None:

@@ -131,6 +131,14 @@ def read_facts(step: str, takes_last: bool = False) -> dict[str, dict[str, Any]]
     return facts
 
 
+def is_intact_input(path: str, facts: dict[str, dict[str, Any]]) -> bool:
+    """Returns whether the step has only read or mentioned the file, and the file is now as it was then."""
+    state = facts[READ].get(path) or facts[CODE].get(path) or facts[MENTIONED].get(path)
+    if not state or any(path in facts[kind] for kind in (WRITTEN, APPENDED, OPENED)):
+        return False
+    return is_unchanged(path, state)
+
+
 def note_death(step: str) -> None:
     with open(step + FILES, "ab") as file:
         file.write(DEATH)

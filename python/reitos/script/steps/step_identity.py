@@ -5,6 +5,7 @@
 | Also sets other variables, which the run has not read        | Is that step, if it has its place in the job |
 | Has other arguments, or other variables that were read       | Starts its own run, and names the difference |
 | The same with --apply, --as-saved or --name, or in a cell    | Is the nearest step, and its plan decides    |
+| Differs only in the present time, after a requeue or a retry | Is the nearest step, and continues as saved  |
 | Has the place of the step that --from means                  | Is that step, and its plan decides           |
 
 The nearest step must be unfinished, unique, and at the same place in the job, so that a sweep's settings keep
@@ -23,10 +24,10 @@ from dataclasses import dataclass, replace
 
 from reitos.resources import job_values
 from reitos.script.back.of_job import Target, place_of
-from reitos.script.common import job, step_command
+from reitos.script.common import callers, job, step_command
 from reitos.script.common.invocation import Invocation
 from reitos.script.common.job import DONE, Attempt, read_json, write_json
-from reitos.script.common.step_command import StepCommand, digest, name_of
+from reitos.script.common.step_command import StepCommand, differ_only_by_clock, digest, name_of
 from reitos.wording import losses
 from reitos.wording.messages import message
 
@@ -180,13 +181,19 @@ class Identity:
             return self._find_meant(same[0], steps)
         nearest = self._find_nearest(steps)
         is_one_run = job.is_named(self._attempt.folder) or "cell" in self._attempt.settings
-        if nearest and (is_one_run or _has_answer()):
+        if nearest and (is_one_run or _has_answer() or self._restarts(nearest)):
             return nearest
         if nearest:
             self._command.instead_of = nearest.name
         unfinished = [step for step in steps if not step.is_finished]
         self._passed = nearest or min(unfinished, key=self._distance, default=None)
         return None
+
+    def _restarts(self, step: Earlier) -> bool:
+        """Returns whether Slurm or --retry repeats the step's command, which has read the clock again."""
+        if os.environ.get("SLURM_RESTART_COUNT", "0") == "0" and not callers.find_retry()[1]:
+            return False
+        return not step.read_variables and differ_only_by_clock(step.arguments, self._command.arguments)
 
     def _find_meant(self, same: Earlier, steps: list[Earlier]) -> Earlier:
         """Returns the run that a notice has offered, if the user has stopped `same` to follow that advice."""

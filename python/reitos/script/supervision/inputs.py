@@ -2,6 +2,8 @@
 
 A file returns to its first position. What was read from a pipe or a socket is gone, so inotify watches for a
 read. A pipe that nobody reads is no obstacle, as under ssh or a CI runner. A terminal can be asked again.
+
+Standard output is shared between the attempts too, so a file there returns to the savepoint.
 """
 
 from __future__ import annotations
@@ -11,6 +13,10 @@ import ctypes
 import fcntl
 import os
 import select
+
+from reitos.script import report
+from reitos.script.common import job
+from reitos.wording.messages import message
 
 IN_ACCESS = 1
 
@@ -45,3 +51,24 @@ class Inputs:
         for fd, position in self._positions.items():
             os.lseek(fd, position, os.SEEK_SET)
         return True
+
+
+def cut_output(run_file: str, first_size: int) -> None:
+    """Moves what a retry will print again from the file of `> FILE` to a kept copy.
+
+    `first_size` is the file's size before the failed attempt, for a run without a savepoint. A file that also
+    has the errors, or that is open for appending, is a log, which other programs may share.
+    """
+    path = os.path.realpath("/proc/self/fd/1")
+    try:
+        if os.path.sameopenfile(1, 2) or fcntl.fcntl(1, fcntl.F_GETFL) & os.O_APPEND:
+            return
+        size = (job.read_json(run_file) or {}).get("logs", {}).get(path, first_size)
+        if os.fstat(1).st_size <= size:  # as for a pipe or a terminal
+            return
+        with open(path, "rb") as output, open(path + ".after-savepoint", "ab") as kept:
+            output.seek(size)
+            kept.writelines(output)
+        os.ftruncate(1, os.lseek(1, size, os.SEEK_SET))
+    except OSError as error:
+        report(message("output-not-cut", path=path, why=error))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import signal
 from collections.abc import Sequence
@@ -53,14 +52,17 @@ def has_finished(record: Record) -> bool:
 def find_repeated(records: list[Record]) -> Record | None:
     """Returns a finished run that another attempt would start again, because it cannot be skipped.
 
-    If a later run is unfinished, a step without a savepoint counts as the set-up for that. A run that has ended
-    beside an unfinished one is usually its rank or child, for which the other's savepoint answers.
+    If a later run is unfinished, a step without a savepoint counts as the set-up for that, unless both run the
+    same script, as in a sweep. If a rank or a child has ended beside an unfinished run, that one's savepoint
+    answers for it.
     """
     finished = list(filter(has_finished, records))
-    unfinished_since = min((each["started_at"] for each in records if each not in finished), default=math.inf)
+    unfinished = [each for each in records if each not in finished]
     for record in finished:
-        is_setup = unfinished_since < math.inf and not record.get("saved_at")
-        if is_setup or record["updated_at"] > unfinished_since:
+        is_setup = not record.get("saved_at") and any(each["script"] != record["script"] for each in unfinished)
+        is_dependent = any(max(record["ranks"], each["ranks"]) > 1 or record["parent"] == each["pid"]
+                           for each in unfinished if record["updated_at"] > each["started_at"])
+        if is_setup or is_dependent:
             continue
         done = job.read_json(record["step"] + job.DONE)
         if done is None or done.get("obstacles"):

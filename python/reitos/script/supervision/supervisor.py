@@ -18,6 +18,7 @@ the attempt runs on. The lock of its run file then keeps any other attempt out.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import shlex
@@ -33,7 +34,7 @@ from reitos.script import report
 from reitos.script.common.notify import notify
 from reitos.script.supervision import outcome
 from reitos.script.supervision.attempt import RELAYED, STOPPING, Attempt, Interrupted, Signals
-from reitos.script.supervision.inputs import Inputs
+from reitos.script.supervision.inputs import Inputs, cut_output
 from reitos.script.supervision.outcome import Failure
 from reitos.script.supervision.slurm_job import SlurmJob
 from reitos.script.supervision.witness import Witness
@@ -48,7 +49,7 @@ ASK_S = 60  # for `reitos runs`
 PAUSE_AGAIN_S = 5
 TERMINATE_S = 30  # before the job's end, a run that has not paused gets SIGTERM
 LAST_CALL_S = 5  # and then the job is requeued in any case
-EXIT_DIVERGED = 1
+EXIT_DIVERGED = EXIT_UNFINISHED = 1
 
 
 class Supervisor:
@@ -80,10 +81,13 @@ class Supervisor:
     def run(self) -> int:
         """Returns the exit code of the last attempt, or the negative number of its signal."""
         number = 0
+        failed: set[str] = set()  # the run files of the failed runs that no retry has started
         while True:
+            output_size = os.fstat(1).st_size
             attempt = self._start(f"{self._id} {number}")
             failure = self._follow(attempt)
             records = list(attempt.read_status().values())
+            failed -= {each["run_file"] for each in records}
             if diverged := self._find_divergence(records):
                 self._report_divergence(attempt, diverged)
                 return EXIT_DIVERGED
@@ -94,7 +98,17 @@ class Supervisor:
                 failure = outcome.judge(attempt.exit_code, records, attempt.find_killed())
             if failure is None or not self._prepare_retry(attempt, failure, number):
                 self._requeue(attempt, records)
+                if not attempt.exit_code and (skipped := next(filter(os.path.exists, failed), None)):
+                    self._give_up(message("retry-skipped-run", path=skipped))
+                    return EXIT_UNFINISHED
+                if failure is None and not attempt.exit_code:  # the command has done without these runs
+                    for killed in itertools.filterfalse(outcome.has_finished, attempt.find_killed()):
+                        report(message("retry-skipped-run", path=killed["run_file"]))
                 return attempt.exit_code
+            unfinished = [each["run_file"] for each in records if not outcome.has_finished(each)]
+            failed.update(unfinished)
+            if unfinished and len(records) == 1:
+                cut_output(unfinished[0], output_size)
             number += 1
 
     # ---- while an attempt runs ----
@@ -280,6 +294,10 @@ class Supervisor:
             program = os.path.basename(finished["script"])
             self._give_up(message("retry-would-repeat", program=program, cause=failure.cause))
             return False
+        for record in records:
+            if record.get("consumed") and not record.get("saved_at") and not outcome.has_finished(record):
+                self._give_up(message("retry-input-removed", path=record["consumed"], cause=failure.cause))
+                return False
         if not self._inputs.rewind():
             self._give_up(message("retry-lacks-input", cause=failure.cause))
             return False
@@ -302,6 +320,9 @@ class Supervisor:
         notice = message("retrying", cause=failure.cause, seconds=delay, number=self._fruitless + 1,
                          retries=self._retries)
         report(notice)
+        if left := [path for each in records if not each.get("saved_at")
+                    for path in each.get("outputs", ()) if os.path.isfile(path)]:
+            report(message("retry-finds-outputs", files=", ".join(left)))
         self._notify("continued", notice)
         return self._wait(delay)
 

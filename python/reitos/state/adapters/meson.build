@@ -5,6 +5,7 @@ state_files = files(
   '_duckdb_export.py',
   '_httpx.py',
   '_keras_batches.py',
+  '_lightning.py',
   '_tf_data.py',
   '_tf_summary.py',
   '_tokenizer_texts.py',

@@ -39,10 +39,17 @@ PASSES = adapter.patch("torch.utils.data.dataloader._MultiProcessingDataLoaderIt
                        "_process_data", "Records a loader's pass, which new workers repeat after a restore.")
 adapter.on_import(LOADERS)(lambda module: loader_passes.record(PASSES, module._MultiProcessingDataLoaderIter))
 
-STEPS = adapter.patch("torch.utils.data.dataloader._BaseDataLoaderIter.__init__",
-                      "Notes the iterator, whose count of batches `reitos runs` shows as the step.")
-adapter.on_import(LOADERS)(
-    lambda module: STEPS.observe_lookup(module._BaseDataLoaderIter, "__init__", loader_steps.note_iterator))
+STEPS = adapter.patch("torch.utils.data.dataloader._BaseDataLoaderIter.__init__, _next_data, _next_index",
+                      "Counts the batches for `reitos runs`, and notes those that no step has used yet.")
+
+
+@adapter.on_import(LOADERS)
+def _follow_batches(module: Any) -> None:
+    STEPS.observe_lookup(module._BaseDataLoaderIter, "__init__", loader_steps.note_iterator)
+    STEPS.observe(module._SingleProcessDataLoaderIter, "_next_index", after=loader_steps.note_indices)
+    for kind in module._SingleProcessDataLoaderIter, module._MultiProcessingDataLoaderIter:
+        STEPS.observe_lookup(kind, "_next_data", loader_steps.note_request)
+
 
 adapter.needs(worker_signals.MODULE, "_worker_loop", "signal_handling._set_worker_signal_handlers")
 SIGNALS = adapter.patch("torch.utils.data._utils.worker._worker_loop, "
@@ -57,7 +64,8 @@ adapter.on_import("torch.distributed.launcher.api")(lambda api: launchers.follow
 
 adapter.trimmed(f"{LOADERS}.DataLoader")(workers.loader_attributes)
 adapter.resource(stored_reason("unsaved-loader-iterator"), f"{LOADERS}._BaseDataLoaderIter")
-adapter.attributes(f"{LOADERS}._SingleProcessDataLoaderIter")(instance_dict)
+adapter.attributes(f"{LOADERS}._SingleProcessDataLoaderIter")(
+    lambda iterator: instance_dict(iterator) | loader_steps.describe(iterator))
 adapter.reducer(f"{LOADERS}._MultiProcessingDataLoaderIter")(loader_iterators.reduce_with_workers)
 adapter.trimmed("torch.utils.tensorboard.writer.SummaryWriter")(workers.summary_writer_attributes)
 

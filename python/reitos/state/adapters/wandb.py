@@ -48,6 +48,7 @@ FLUSHES = adapter.patch("wandb.sdk.wandb_init._WandbInit.set_sync_dir_suffix",
 REPEATS = adapter.patch("_publish_partial_history and deliver_history_step of a restored run's interface",
                         "While steps are repeated, leaves out the rows that the run already has.")
 ATTACH = adapter.patch("wandb._attach", "After a restore, resumes the run on its first use.")
+EXIT = adapter.patch("An exit handler in threading", "Sends the open row of a restored run that was not used.")
 
 # wandb.run, wandb.log and the like are ordinary library state.
 adapter.process_state("wandb.sdk", "wandb.analytics", "wandb.errors", "wandb.apis", "wandb.trigger",
@@ -231,6 +232,38 @@ def bind_summary(run: Any, read: Any, update: Any) -> None:
     vars(run.summary).update(_get_current_summary_callback=read, _update_callback=update)
 
 
+def is_open(run: Any) -> bool:
+    return not run._settings._noop and type(versions.interface_of(run)) is not Closed
+
+
+def finish_copy(run: Any) -> None:
+    """Finishes a run for the helper, and leaves the object, wandb.run and the like as they are.
+
+    That takes a thread, because it has no time limit while the server is away.
+    """
+    wandb, active = sys.modules["wandb"], versions.active_runs()
+    module, runs = dict(vars(wandb)), active[:]
+    live = object.__new__(type(run))
+    vars(live).update(vars(run))
+    live._settings.silent = True
+    closing = _closing[run._settings.run_id] = threading.Thread(target=live.finish, daemon=True)
+    closing.start()
+    try:
+        closing.join(CLOSE_TIMEOUT_S)
+    finally:
+        vars(wandb).update(module)
+        active[:] = runs
+
+
+def turn_into(run: Any, other: Any) -> Any:
+    """Gives `run` the attributes of `other`, so that wandb.log and all other references to it follow."""
+    summary, history = run.summary, run._torch_history
+    vars(run).clear()
+    vars(run).update(vars(other), summary=summary, _torch_history=history)
+    other.__dict__ = vars(run)
+    return run
+
+
 def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], step: int, metrics: list[bytes],
                 is_finished: bool, open_row: Sequence[bytes] = (), *, has_lost_buffer: bool = True) -> Any:
     wandb = importlib.import_module("wandb")
@@ -239,12 +272,16 @@ def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], 
     active = [] if is_finished or is_discarded else versions.active_runs()
     # A checkout or `%reitos continue` keeps the process, which may have the run already.
     run = next((run for run in active if run._settings.run_id == settings["run_id"]), None)
-    if run is not None and type(versions.interface_of(run)) is not Closed:
+    if run is not None and is_open(run):
         bind(run, config, metrics)
         advance(run, step, open_row)
         return run
     if run is None:
         run = sys.modules[RUN].Run(settings=wandb.Settings(**settings))
+        # A repeated set-up has started a run in this one's place, which the next init() would return.
+        if native_files.is_rebuilding and (fresh := next(filter(is_open, active), None)):
+            finish_copy(fresh)
+            run = turn_into(fresh, run)
     setattr(run, versions.step_attribute(run), step)
     run._is_finished = is_finished
     bind(run, config, metrics)
@@ -256,6 +293,8 @@ def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], 
         ATTACH.replace(vars(wandb), "_attach", attach)
         if run not in active:
             active.append(run)  # so that the next wandb.init() finishes it
+        if open_row and not is_discarded:  # atexit's handlers cannot use the thread pools that wandb needs
+            EXIT.install(threading._register_atexit, send_open_row, run)  # type: ignore[attr-defined]
         if has_lost_buffer and not is_discarded and not versions.flushes_its_file():
             native_files.report_loss(message("wandb-rows-buffered", run=settings["run_id"],
                                              version=wandb.__version__))
@@ -302,6 +341,22 @@ def reopen(run: Any) -> None:
         versions.interface_of(run)._publish_metric(record.FromString(metric))
     summary.update(closed.summary)
     advance(run, step, closed.open_row)
+
+
+def send_open_row(run: Any) -> None:
+    """Reopens a run that is still closed when the program exits. wandb's own exit handler then finishes it.
+
+    Only wandb.run is reopened, because reitos.load() may have returned another program's run. A process without
+    a keeper, such as a sticky worker, has only borrowed the state.
+    """
+    closed = versions.interface_of(run)
+    keeper = getattr(sys.modules.get("reitos.kernel.current"), "keeper", None)
+    if keeper and type(closed) is Closed and closed.pid == os.getpid():
+        with EXIT.recording():  # an error would keep Python from waiting for the program's threads
+            if run is sys.modules["wandb"].run:
+                reopen(run)
+                return
+        warned.emit(message("wandb-row-unsent", run=run.id))
 
 
 def advance(run: Any, step: int, open_row: Sequence[bytes]) -> None:
@@ -400,32 +455,18 @@ class Repetition:
 
 
 def close(run: Any) -> None:
-    """A copy of the run is finished in a thread, because that has no time limit while the server is away."""
-    wandb, active = sys.modules["wandb"], versions.active_runs()
-    saved, summary, history = reduce_run(run)[1], run.summary, run._torch_history
-    module, others = dict(vars(wandb)), [other for other in active if other is not run]
-    live = object.__new__(type(run))
-    vars(live).update(vars(run))
-    live._settings.silent = True
-    closing = _closing[run._settings.run_id] = threading.Thread(target=live.finish, daemon=True)
-    closing.start()
+    saved = reduce_run(run)[1]
     try:
-        closing.join(CLOSE_TIMEOUT_S)
+        finish_copy(run)
     finally:
-        vars(wandb).update(module)
-        active[:] = others
-        closed = restore_run(*saved[:-1], has_lost_buffer=False)  # finish() has committed the open row
-        vars(run).clear()
-        vars(run).update(vars(closed), summary=summary, _torch_history=history)
-        closed.__dict__ = vars(run)
-        interface = versions.interface_of(run)
-        interface.run, active[-1] = run, run
-        bind_summary(run, interface.read_summary, interface.update_summary)
+        turn_into(run, sys.modules[RUN].Run(settings=sys.modules["wandb"].Settings(**saved[0])))
+        versions.set_interface(run, Closed(run, {}, ()))  # so that the restore fills this very object
+        restore_run(*saved[:-1], has_lost_buffer=False)  # finish() has committed the open row
 
 
 def close_runs() -> list[str]:
     for run in list(versions.active_runs()) if "WANDB_SERVICE" in os.environ else ():
-        if not run._settings._noop and type(versions.interface_of(run)) is not Closed:
+        if is_open(run):
             close(run)
     return [f"wandb is still uploading the run {name} (wait for it, or check the network)"
             for name, closing in _closing.items() if closing.is_alive()]

@@ -13,6 +13,7 @@ CHANGED_MODULES = "changed-modules"  # the user's modules may differ, except in 
 CHANGED_CODE = "changed-code"  # a script or batch notebook takes edits to code that has run, and to modules
 CHANGED_INPUTS = "changed-inputs"  # a step continues although its command has rewritten what it read
 CHANGED_OUTPUTS = "changed-outputs"  # a run continues although its earlier outputs were replaced or erased
+CHANGED_PLAN = "changed-plan"  # APPLY also accepts the lines that no plan has shown
 STALE = "stale"  # a run continues although it has written files long after its savepoint
 KEPT = "kept"  # a command returns to the savepoint that did not load, and does not run without it
 IF_SAVED = "if-saved"  # having no savepoint is not an error
@@ -22,10 +23,12 @@ UNPROTECTED = "unprotected"  # a set-up may run outside the sandbox
 BACK_AGAIN = "back-again"  # a script goes back although it has done so with the same --from before
 APPLY = "apply"  # the changes of the plan are accepted
 AS_SAVED = "as-saved"  # the run continues without them
+ELASTIC = "elastic"  # a job continues on another number of ranks
 RESTORE = "restore"  # a run is never rebuilt, and takes no savepoints with gaps
 REBUILD = "rebuild"  # a run is never restored
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
-         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED, KEPT, RESTORE, REBUILD)
+         IF_SAVED, INEXACT, START_AGAIN, UNPROTECTED, BACK_AGAIN, APPLY, AS_SAVED, KEPT, ELASTIC, RESTORE,
+         REBUILD, CHANGED_PLAN)
 SHOWN_PLAN = "REITOS_SHOWN_PLAN"  # for a cell's programs: the ID of the only plan that APPLY accepts
 EARLIER_PLAN = "earlier"  # as that ID: only what was accepted before a kill; see continuing/acceptance.py
 UNKNOWN_VARIABLES = "REITOS_UNKNOWN_VARIABLES"  # names that a dry run takes from the savepoint; see dry_job.py
@@ -47,9 +50,10 @@ def wants_saved_modules() -> bool:
 
 @contextlib.contextmanager
 def answering(answer: str, shown_plan: str, without: Collection[str] = ()) -> Iterator[None]:
-    """Makes APPLY or AS_SAVED the choice of this process and of those that it starts, within the context."""
-    assert answer in (APPLY, AS_SAVED)
-    words = chosen() - {APPLY, AS_SAVED, *without} | {answer}
+    """Makes the answer the choice of this process and of those that it starts, within the context."""
+    assert answer in (APPLY, AS_SAVED, KEPT)
+    overruled = () if answer == KEPT else (APPLY, AS_SAVED)  # KEPT says nothing about the plan
+    words = chosen() - {*overruled, *without} | {answer}
     values = {VARIABLE: ",".join(sorted(words)), SHOWN_PLAN: shown_plan}
     before = {name: os.environ[name] for name in values if name in os.environ}
     os.environ.update(values)

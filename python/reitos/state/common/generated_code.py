@@ -129,7 +129,7 @@ def _forget(entry: Entry) -> None:
         _kept -= entry.size
 
 
-def _is_importing(frame: types.FrameType | None) -> bool:
+def is_importing(frame: types.FrameType | None) -> bool:
     while frame is not None and not frame.f_code.co_filename.startswith("<frozen importlib"):
         frame = frame.f_back
     return frame is not None
@@ -159,7 +159,7 @@ def _on_execution(code: types.CodeType, caller: types.FrameType) -> None:
         return
     if source := next(recent_sources(named), None):
         is_from_library = owner_of_file(caller.f_code.co_filename) is Owner.LIBRARY
-        keep(functions, source, _is_importing(caller), is_from_library)
+        keep(functions, source, is_importing(caller), is_from_library)
 
 
 def _on_assignment(function: types.FunctionType, caller: types.FrameType) -> None:
@@ -168,7 +168,7 @@ def _on_assignment(function: types.FunctionType, caller: types.FrameType) -> Non
     package = str(caller.f_globals.get("__name__")).partition(".")[0]
     modules = function.__module__, function.__globals__.get("__name__")
     owners = {str(name).partition(".")[0] for name in modules}
-    if package in owners or _is_importing(caller):  # a new process does the same
+    if package in owners or is_importing(caller):  # a new process does the same
         reassigned[function] = None
     else:
         reassigned[function] = function.__code__

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from reitos.state.common import locked_files
 from reitos.state.common.errors import Unsaveable, restore_notes
@@ -17,11 +17,23 @@ from reitos.wording.stored_reasons import stored_reason
 
 is_trial = False  # set by the scratch process of a trial restore
 is_copy = False  # set while an earlier value is loaded only to be compared
+is_rebuilding = False  # set while a savepoint is loaded into the objects of a repeated set-up
 is_rewindable = False  # set while a running cell takes a savepoint
 caches_cells = False  # set by reitos.repeat, whose skipped cells would not repeat their writes
 before_reopening: Callable[[str], None] | None = None  # while a fork loads; it may raise PermissionError
 
 _reopened: set[str] = set()  # real paths of files and folders
+
+
+@contextlib.contextmanager
+def rebuilding() -> Iterator[None]:
+    """Sets is_rebuilding within the block."""
+    global is_rebuilding
+    is_rebuilding = True
+    try:
+        yield
+    finally:
+        is_rebuilding = False
 
 
 def note_reopened(path: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import sys
 import types
 from collections.abc import Callable, Mapping
@@ -152,3 +153,14 @@ def cell_content(cell: types.CellType) -> tuple[Any, ...]:
         return (cell.cell_contents,)
     except ValueError:
         return ()
+
+
+def closure_values(function: types.FunctionType) -> list[Any]:
+    """Returns the contents of a function's closure cells, without those that are empty."""
+    return [value for cell in function.__closure__ or () for value in cell_content(cell)]
+
+
+def list_live_classes() -> list[str]:
+    """Returns the classes that have instances in this process, spelled as in Findings.kinds."""
+    classes = {id(each): each for each in map(type, gc.get_objects())}  # a metaclass may forbid hashing
+    return sorted({str(class_name(each)) for each in classes.values()})

@@ -15,6 +15,7 @@ REASON_MAX = 120   # characters
 EXCERPT_MAX = 60   # characters of a lost cell's source
 SECRET_MISSING = "secrets are not saved to disk"  # stored, so it cannot change
 RUNNING_CELL = "__reitos_running_cell__"  # the variable that holds the frames of a savepoint
+ALL_VARIABLES = "*"  # in place of a name: a dict of the variables that load, and of the user's local ones
 FILE_MANIFEST, FILE_CONTENTS = "__reitos_files__", "__reitos_file_contents__"  # see reitos.carry
 CARRIED = FILE_MANIFEST, FILE_CONTENTS  # they are in versions, and never in the namespace
 EDITOR_VARIABLE = "__vsc_ipynb_file__"  # VS Code sets it in every kernel
@@ -95,7 +96,7 @@ def woken(seconds):
                       (1, "second"))
     n = seconds // size
     return (f"Idle for {n} {unit}{'s' * (n != 1)}, this kernel slept to free memory (%reitos keep prevents "
-            "this). It was restored")
+            "this), which drops any change to a library's own very large or deep containers. It was restored")
 
 
 def describe_cause(cause, detail=None):
@@ -165,7 +166,6 @@ class Restored:
         self.offer = None  # a sentence on `%reitos continue`, if the last lost cell has an autosave
         self.statements = {}  # missing connection -> the statement that created it
         self.remedy = ""  # for the other variables; see recompute_risks.Advisor
-        self.mapped = False  # large arrays have not been compared with their digests yet
         self.cause = "crash"  # see describe_cause()
         self.cause_detail = None  # such as "out of memory"
         self.is_native_crash = False

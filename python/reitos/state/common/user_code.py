@@ -79,6 +79,11 @@ def owner_of_module(name: Any) -> Owner:
     return owner_of_file(path)
 
 
+def frame_module(frame: types.FrameType) -> str:
+    """Returns the name of the module whose globals a frame has, or "None" if they have no name."""
+    return str(frame.f_globals.get("__name__"))
+
+
 def is_users_file(path: str) -> bool:
     return owner_of_file(path) is Owner.USER
 

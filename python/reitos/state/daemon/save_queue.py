@@ -80,6 +80,7 @@ class SaveQueue:
         self.is_replacing = False  # between begin_replacement() and end_replacement()
         self.successor: Save | None = None  # during that time, once it is complete
         self.free_bytes: float = math.inf  # for further saves, when the last one became durable
+        self.saved_bytes = 0, 0  # that the daemon has received for the last two durable saves
         self.version: int | None = None  # the last durable one
         self.durable_cell: int | None = None  # the last cell whose changes are all durable
         self.alone = False  # no other node had a replica of the version when it was saved
@@ -347,6 +348,7 @@ class SaveQueue:
         self.complaint, self.checked_out = None, 0
         self.unread_failure = None
         self.free_bytes = message.get("free", math.inf)
+        self.saved_bytes = self.saved_bytes[1], message.get("bytes", 0)
         if not self.waiting[message["seq"]].cell.autosave:
             self.version, self.alone = message.get("version"), message.get("alone", False)
         self._finish(message["seq"])

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos import _state
+from reitos.state.common.event import Event
 from reitos.state.frames import comprehensions, definitions
 from reitos.state.frames.code_map import CodeMap, slot_names
 from reitos.state.frames.definitions import Definition
@@ -17,6 +18,8 @@ from reitos.state.frames.remainder import ENTRY, Remainder
 from reitos.state.frames.syntax import Point, clone, located, walk_scope
 
 RECEIVER = ".receiver"  # the first parameter, for super(), if the original one is a closure cell
+
+arrived: Event[[]] = Event()  # a frame has been re-entered, and is on the subscriber's stack
 
 
 class Started:
@@ -148,6 +151,7 @@ class Entry:
     def arrive(self, result: object = None) -> object:
         assert not self.stack and not self.variables, "saved values do not match the code"
         self.has_arrived = True
+        arrived.emit()
         return result
 
     def innermost_loop(self) -> object:

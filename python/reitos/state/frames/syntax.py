@@ -82,6 +82,11 @@ def located(new: Node, original: ast.AST) -> Node:
     return ast.fix_missing_locations(ast.copy_location(new, original))
 
 
+def called_name(call: ast.Call) -> str:
+    """Returns the name of the called function or method, or "" if it has none."""
+    return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
+
+
 def walk_scope(node: ast.AST) -> Iterator[ast.AST]:
     """Like ast.walk(), without the contents of nested functions and classes."""
     nodes = [node]

@@ -20,7 +20,7 @@ from typing import Any
 from reitos import _state
 from reitos.state.common import departure
 from reitos.state.common.reflection import is_a
-from reitos.state.common.user_code import is_own_module
+from reitos.state.common.user_code import frame_module, is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.idling.activity import ProcessActivity
 from reitos.state.objects import workers
@@ -43,15 +43,11 @@ class Census:
     may_finish: list[threading.Thread] = field(default_factory=list)  # the libraries' among `working`
 
 
-def _module(frame: types.FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
 def _stack(frame: types.FrameType | None) -> list[types.FrameType]:
     """From the innermost frame to the function that the thread was started for."""
     frames = []
-    while frame is not None and (_module(frame), frame.f_code.co_name) != ("threading", "run"):
-        if not _module(frame).startswith(("ipykernel.", "reitos.")):
+    while frame is not None and (frame_module(frame), frame.f_code.co_name) != ("threading", "run"):
+        if not frame_module(frame).startswith(("ipykernel.", "reitos.")):
             frames.append(frame)
         frame = frame.f_back
     while frames and frames[-1].f_code.co_name.startswith("_bootstrap"):
@@ -73,7 +69,7 @@ def _has_items(v: Any) -> bool:
 def _has_backlog(frame: types.FrameType) -> bool:
     variables = frame_reader.read_variables(frame)
     held = list(variables.values())
-    if "self" in variables and _module(frame) not in WAITING_MODULES:
+    if "self" in variables and frame_module(frame) not in WAITING_MODULES:
         attributes = dict(instance_dict(variables["self"]))
         held += attributes.values()
         if any(type(v) is collections.deque and v for name, v in attributes.items() if "queue" in name):
@@ -84,19 +80,19 @@ def _has_backlog(frame: types.FrameType) -> bool:
 def _is_idle(frames: list[types.FrameType]) -> bool:
     waiting = []
     for frame in frames:
-        if _module(frame) not in WAITING_MODULES:
+        if frame_module(frame) not in WAITING_MODULES:
             break
         waiting.append(frame)
     if not waiting or waiting[-1].f_code.co_name not in WAITS:
         return False
-    if any(_module(frame).startswith("concurrent.futures") for frame in frames):  # it waits for a result
+    if any(frame_module(frame).startswith("concurrent.futures") for frame in frames):  # it waits for a result
         return False
     return not any(map(_has_backlog, frames))
 
 
 def _is_librarys(frames: list[types.FrameType]) -> bool:
     """A timer has only frames of the standard library, and may call anything."""
-    modules = list(map(_module, frames))
+    modules = list(map(frame_module, frames))
     if any(map(is_own_module, modules)):
         return False
     return any(module.partition(".")[0] not in sys.stdlib_module_names for module in modules)
@@ -105,7 +101,7 @@ def _is_librarys(frames: list[types.FrameType]) -> bool:
 def _is_known(thread: threading.Thread, frames: list[types.FrameType]) -> bool:
     """Returns whether an adapter vouches for the thread's function, or for one of its classes."""
     packages = tuple(f"{module}." for module in departure.thread_modules)
-    modules = [*map(_module, frames[-1:]), *(cls.__module__ for cls in type(thread).__mro__)]
+    modules = [*map(frame_module, frames[-1:]), *(cls.__module__ for cls in type(thread).__mro__)]
     return any(f"{module}.".startswith(packages) for module in modules)
 
 
@@ -124,7 +120,7 @@ def _count(activity: ProcessActivity, restarted: set[threading.Thread | None]) -
         is_librarys = _is_librarys(frames)
         if thread in restarted or (is_librarys and _is_known(thread, frames)):
             continue
-        if frames and _module(frames[-1]) in PLUMBING and _is_idle(frames):
+        if frames and frame_module(frames[-1]) in PLUMBING and _is_idle(frames):
             continue
         if is_librarys and thread.daemon and _is_idle(frames):
             census.idle.append(thread.name)

@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from reitos.state.common import departure, descriptor_origins, native_files
-from reitos.state.common.user_code import is_own_module
+from reitos.state.common.user_code import frame_module, is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.idling.sockets import Sockets
 from reitos.state.process import memory_maps
@@ -122,7 +122,7 @@ def _is_stored_beside_file(fd: int) -> bool:
     groups = [gc.get_referents(holder) for holder in gc.get_referrers(*files)]
     frame: types.FrameType | None = sys._getframe()
     while frame is not None:
-        if not str(frame.f_globals.get("__name__")).startswith("reitos."):
+        if not frame_module(frame).startswith("reitos."):
             groups.append(list(frame_reader.read_variables(frame).values()))
         frame = frame.f_back
     identities = set(map(id, files))

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.patches.patching import Patch
+from reitos.isolation import library_guard
 from reitos.isolation.confinement import PROGRAM_EVENTS, Enforced, confine
 from reitos.isolation.landlock import SHARED_MEMORY
 
@@ -44,6 +45,8 @@ class Sandbox:
         WRITES.install(sys.addaudithook, self.audit)  # first, because its errors name the trial
         self.enforced = confine(self.folder)
         os.chdir(self.folder)  # with read-only mounts, the folder has a new mount
+        if not self.enforced.protects_files:
+            library_guard.apply(self.folder)
         open_file = self.redirecting(io.open, "mode", lambda mode: bool(set(mode) & set("wax+")))
         for module in builtins, io:
             WRITES.replace(module, "open", open_file)

@@ -21,7 +21,7 @@ from reitos import _state
 from reitos.analysis.names import ATTRIBUTE_LOADS, instructions
 from reitos.state.common.reflection import is_a
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How, make
-from reitos.state.common.user_code import is_own_module
+from reitos.state.common.user_code import frame_module, is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import by_attributes, findings, gaps, parts, placeholders, round_trip, service_threads
 from reitos.state.objects.attributes import snapshot
@@ -97,7 +97,7 @@ class Threads:
         self._reachable.search()
 
     def _add(self, thread: threading.Thread, frames: list[types.FrameType]) -> None:
-        modules = [str(frame.f_globals.get("__name__")) for frame in frames]
+        modules = [frame_module(frame) for frame in frames]
         outermost = [module for module in modules if module != "threading"][-1:]
         if any(map(is_own_module, modules)):
             self._users.add(thread.name)

@@ -11,6 +11,7 @@ import functools
 import io
 import mmap
 import os
+import re
 import stat
 import types
 from typing import Any
@@ -18,6 +19,7 @@ from typing import Any
 from reitos.state.common.reflection import MRO, class_name, is_a, lookup
 from reitos.state.common.saved_as import AS_REDUCE, How, Memory
 from reitos.state.common.restored import RUNNING_CELL, variable_of
+from reitos.state.common.user_code import is_own
 from reitos.state.objects import attributes, compressed_logs, pool_results, substitutes
 from reitos.state.objects.findings import Kind
 
@@ -29,8 +31,13 @@ NOT_PLUMBING = {("concurrent.futures._base", "Future"), ("multiprocessing.pool",
                 ("_thread", "_local"), ("contextlib", "ContextDecorator"),
                 ("contextlib", "AbstractContextManager"), ("logging", "LogRecord")}
 OTHER_PLUMBING = {("weakref", "finalize")}
-# Attributes of plumbing that hold the program's data: a shared value, a queue's items and an event's flag.
-PAYLOAD = {"_obj", "queue", "unfinished_tasks", "_flag"}
+# Attributes of plumbing that hold the program's data: a shared value, a queue's items, an event's flag and the
+# callbacks of an ExitStack.
+PAYLOAD = {"_obj", "queue", "unfinished_tasks", "_flag", "_exit_callbacks"}
+# The attributes of logging's own classes, which stay as the set-up has made them.
+OF_LOGGING = ("_(name|closed|builtin_open|style|fmt|cache)|name|level|filters|formatter|lock|stream"
+              "|baseFilename|mode|encoding|errors|delay|dev|ino|rolloverAt|sock(et)?|target|listener"
+              "|parent|handlers|manager|logger|disabled|propagate")
 # The methods with which an object exports and imports its state.
 PROTOCOLS = ("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate")
 MEMORY, PROXY, POSITION = "<memory>", "<proxy>", "<position>"  # in place of such a method; these are stored
@@ -64,10 +71,11 @@ def is_plumbing(value: object) -> bool:
 def select_payload(value: object, held: dict[str, Any]) -> dict[str, Any]:
     """Returns those of a plumbing object's attributes that are the program's, such as a subclass's counters."""
     kind: Any = type(value)
-    is_derived = not _is_plumbing_class(kind)
-    is_log = class_name(_find_plumbing_base(kind) or object)[0].startswith("logging")
+    is_derived, inherited = not _is_plumbing_class(kind), "_.*"
+    if class_name(_find_plumbing_base(kind) or object)[0].startswith("logging"):
+        is_derived, inherited = is_own(kind), OF_LOGGING
     return {name: part for name, part in held.items()
-            if name in PAYLOAD or (is_derived and not is_log and not name.startswith("_"))}
+            if name in PAYLOAD or (is_derived and not re.fullmatch(inherited, name))}
 
 
 def _is_proxy(value: object) -> bool:

@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 
 from reitos.analysis.names import codes, decode, has_operation
 from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, python_class
-from reitos.state.common.reflection import cell_content
+from reitos.state.common.reflection import closure_values
 from reitos.state.process.caches import CONSTANTS, packages
 
 REDUCERS = "__reduce_ex__", "__reduce__"
@@ -212,7 +212,7 @@ def involves_process(roots: Iterable[object], tp: type,
                 return True
             if not all(map(is_harmless, operands(f, "IMPORT_NAME"))):
                 return True
-            todo += [(x, depth + 1) for x in referents(f, names_in(f), tp) + enclosed(f)]
+            todo += [(x, depth + 1) for x in referents(f, names_in(f), tp) + closure_values(f)]
     return False
 
 
@@ -225,14 +225,10 @@ def is_process_object(v: object) -> bool:
     return True
 
 
-def enclosed(f: Function) -> list[Any]:
-    return [v for cell in f.__closure__ or () for v in cell_content(cell)]
-
-
 def new_interns(tp: type) -> bool:
     """Whether __new__ can reach existing instances. A bounded cache promises no identity, and is ignored."""
     functions = methods(tp, ["__new__"])
-    reached = [x for f in functions for x in referents(f, names_in(f), tp) + enclosed(f)]
+    reached = [x for f in functions for x in referents(f, names_in(f), tp) + closure_values(f)]
     helpers = {f for x in reached for f in functions_of(x) if f.__module__ == module_of(tp)}
     reached += [x for f in helpers for x in referents(f, names_in(f), tp)]
     reached.append(tp.__new__)

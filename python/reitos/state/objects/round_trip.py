@@ -45,6 +45,7 @@ BAR = "tqdm.std", "tqdm"  # likewise, unless it also holds the data of a loop
 BOOKKEEPING = re.compile(r"^_+(cache|memo)_(hits|misses|info|stats|size|count)$")
 PROTOCOLS = {"__call__", "__iter__", "__next__", "__getitem__", "__getattr__", "__enter__", "__index__"}
 MODE = "training"  # of a layer, which a __setstate__() that calls the constructor resets
+WEIGHT_TABLES = "_parameters", "_buffers", "_modules"  # of a layer; its state_dict() reads them
 COMPARED_DEPTH = 4
 FIELDS_MAX = 200  # a longer container in a reducer's result is data, not a list of attributes
 
@@ -139,9 +140,15 @@ def is_delegate(v: object, held: Attributes) -> bool:
 
 
 def is_dropped(name: str, held: Attributes, reduced: tuple[Any, ...]) -> bool:
-    """Whether the reducer has no trace of an attribute with state, so a restore can only make a new one."""
+    """Whether the reducer has no trace of an attribute with state, so a restore can only make a new one.
+
+    A PyTorch layer's weights count even if it exports them in another form. Its __setstate__() would make
+    copies, which the optimizer does not train, and if that call fails, nothing else can read the export.
+    """
     value, state = held[name], next(iter(reduced[2:]), None)
-    if type(state) is not dict or not state.keys() <= held.keys() or not is_blank(state.get(name)):
+    is_omitted = type(state) is dict and state.keys() <= held.keys() and is_blank(state.get(name))
+    has_weights = name in WEIGHT_TABLES and "_forward_hooks" in held
+    if not is_omitted and not has_weights:
         return False
     if reduced[0] is not vars(copyreg)["__newobj__"] or len(reduced[1]) > 1 or id(value) in passed_on(reduced):
         return False

@@ -443,6 +443,9 @@ class Handlers:
             return AS_GLOBAL, module, name
         if name in found_in and find(*found_in[name]) is v:
             return AS_GLOBAL, *found_in[name]
+        for known, _ in found_in.values():  # sympy.lambdify() brings hundreds of ufuncs from one module
+            if find(known, name) is v and not is_own_module(known):
+                return AS_GLOBAL, known, name
         package = str(module).partition(".")[0] + "."
         for module, m in list(sys.modules.items()):
             # Its own package may offer it only under another name: torch.linalg.norm is `linalg_norm`.

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from reitos.analysis import parsing
 from reitos.state.common.reflection import ABSENT
 from reitos.state.frames import frame_reader, liveness
+from reitos.state.frames.syntax import called_name
 
 WAITS = {"wait", "wait_for", "get", "sleep"}
 QUERIES = {"is_set", "empty", "qsize", "len", "min", "max", "time", "monotonic"}  # calls that change nothing
@@ -59,13 +60,9 @@ def _has_value(expression: ast.expr, value: object, frame: types.FrameType) -> b
     return resolve(expression, frame) is value
 
 
-def _called_name(call: ast.Call) -> str:
-    return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
-
-
 def _has_effect(node: ast.AST) -> bool:
     if isinstance(node, ast.Call):
-        return _called_name(node) not in QUERIES
+        return called_name(node) not in QUERIES
     if isinstance(node, (ast.Attribute, ast.Subscript)):
         return not isinstance(node.ctx, ast.Load)
     return isinstance(node, (ast.For, ast.AugAssign, ast.ListComp, ast.SetComp, ast.DictComp))
@@ -112,7 +109,7 @@ def _describe(loop: ast.While, values: dict[str, ast.expr]) -> ServiceLoop | Non
         return None
     waits = {}
     for node in ast.walk(loop):
-        if isinstance(node, ast.Call) and _called_name(node) in WAITS and _is_between_work(node, loop):
+        if isinstance(node, ast.Call) and called_name(node) in WAITS and _is_between_work(node, loop):
             waits[node.lineno] = node
     return ServiceLoop(waits, values) if waits else None
 

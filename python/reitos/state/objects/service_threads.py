@@ -41,7 +41,7 @@ from reitos.state.common import waiting
 from reitos.state.common.reflection import is_a, lookup
 from reitos.state.common.saved_as import AS_FIELDS, AS_REDUCE, How
 from reitos.state.common.timers import timers
-from reitos.state.common.user_code import is_own_module
+from reitos.state.common.user_code import frame_module, is_own_module
 from reitos.state.frames import frame_reader
 from reitos.state.objects import built_in, by_attributes, findings, restored_threads, service_loops, substitutes
 from reitos.state.objects.attributes import instance_dict
@@ -168,7 +168,7 @@ def _waits_out_of_reach(thread: threading.Thread) -> bool:
     for frame, line in traceback.walk_stack(innermost):
         if frame.f_code is function.__code__ and loop is not None and line in loop.waits:
             if callee is not None:
-                return str(callee.f_globals.get("__name__")).startswith("multiprocessing.")
+                return frame_module(callee).startswith("multiprocessing.")
             called = service_loops.resolve(loop.waits[line].func, frame)
             return type(called) is types.MethodDescriptorType and called.__objclass__ is queue.SimpleQueue
         callee = frame

@@ -29,7 +29,7 @@ from reitos.patches import import_hooks
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, slots_of, solid_base
-from reitos.state.common.user_code import is_own_at_import, is_users_file, own_modules
+from reitos.state.common.user_code import Owner, is_own_at_import, own_modules, owner_of_file
 from reitos.state.process import caches
 
 OPAQUE, DICT, LIST, SET, DEQUE, SLOTS, CLASS, SPECIAL, ATTRIBUTES = range(9)  # as in watch.c
@@ -122,9 +122,12 @@ def add_module(module: Any) -> None:
         return
     content = object.__getattribute__(module, "__dict__")
     file = content.get("__file__")
-    if type(file) is str and is_users_file(file):
+    owner = owner_of_file(file) if type(file) is str else None
+    if owner is Owner.USER:
         state.imported_names[name] = set(content)
-    in_library = "." in name and _state.watch_node(sys.modules.get(name.partition(".")[0]))
+    # A package is watched only once its import has ended, and is_own_at_import() is slow for each module.
+    package = sys.modules.get(name.partition(".")[0])
+    in_library = "." in name and (owner is Owner.LIBRARY or _state.watch_node(package))
     if in_library or not is_own_at_import(name):
         note_generators(_state.watch_module(module, name, caches.is_ignored(name), layout_of))
 

@@ -14,6 +14,7 @@ import time
 
 from reitos.patches.patching import Patch
 from reitos.state.common.errors import capture_setting
+from reitos.state.common.generated_code import is_importing
 from reitos.state.common.user_code import MAIN_MODULES, is_own_at_import
 from reitos.state.process import baseline, jax_parts
 
@@ -86,12 +87,6 @@ exits = []  # (function, arguments, named ones) that cells have given to atexit.
 # The same for the calls of a script's libraries, by their time. library_state.py saves each one if it can.
 library_exits = {}
 saves_library_exits = False
-
-
-def is_importing(caller):
-    while caller is not None and not caller.f_code.co_filename.startswith("<frozen importlib"):
-        caller = caller.f_back
-    return caller is not None
 
 
 def is_lost_with_process(caller):

@@ -107,8 +107,10 @@ def lost_graph_function(name: str) -> Any:
         lost_nodes.add(context)
         return tensor
 
-    def backward(_context: Any, *_gradients: Any) -> None:
-        raise RuntimeError(BACKWARD_ERROR)
+    def backward(context: Any, *_gradients: Any) -> tuple[None, None]:
+        if not vars(context).pop("is_excused", False):
+            raise RuntimeError(BACKWARD_ERROR)
+        return None, None
 
     base = sys.modules["torch"].autograd.Function
     methods = {"forward": staticmethod(forward), "backward": staticmethod(backward)}
@@ -118,6 +120,12 @@ def lost_graph_function(name: str) -> Any:
     node_type.next_functions = property(backward)
     lost_node_types.add(node_type)
     return function
+
+
+def excuse_lost_graphs() -> None:
+    """Lets one gradient end at each restored tensor. A second one raises, since its inputs would stay fixed."""
+    for node in lost_nodes:
+        node.is_excused = True
 
 
 def node_of(value: Any) -> Any:

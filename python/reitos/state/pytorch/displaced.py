@@ -40,6 +40,7 @@ _homes: dict[int, Home] = {}  # by the storage's _cdata
 _notes: set[str] = set()
 _full_devices: set[str] | None = None  # inside overflowing()
 _may_queue = True
+is_host_only = False  # this process only reads values, as an export does, so it restores nothing to a device
 
 
 def take_notes() -> list[str]:

@@ -25,7 +25,7 @@ from reitos.analysis.names import codes
 from reitos.state.common import deviations, replays
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.mark import import_module
-from reitos.state.pytorch import loader_passes, worker_random
+from reitos.state.pytorch import loader_passes, loader_steps, worker_random
 from reitos.wording.messages import message
 from reitos.wording.stored_reasons import stored_reason
 
@@ -247,4 +247,4 @@ def reduce_with_workers(iterator: Any) -> tuple[object, ...]:
         "_loader": current.loader, "_seed": iterator._base_seed, "_tasks": current.tasks,
         "_sampler": iterator._sampler_iter, "_fingerprints": current.fingerprints,
         "_random_states": current.random_states, "_forgotten": current.forgotten,
-        "_is_prepared": current.is_prepared}
+        "_is_prepared": current.is_prepared, **loader_steps.describe(iterator)}

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from reitos.patches.patching import Patch
-from reitos.state.pytorch import worker_random
+from reitos.state.pytorch import loader_steps, worker_random
 
 MODULE = "torch.utils.data.dataloader"
 ATTRIBUTE = "_reitos_pass"
@@ -100,6 +100,7 @@ def record(patch: Patch, kind: Any) -> None:
                     worker_random.note_start(iterator, loader)
                 current = Pass(loader)
                 setattr(iterator, ATTRIBUTE, current)
+                loader_steps.note_pass(iterator)
                 stack.enter_context(worker_random.reading(iterator, current.random_states))
             plain_reset(iterator, loader, *args, **options)
 
@@ -112,6 +113,8 @@ def record(patch: Patch, kind: Any) -> None:
 
     def note_batch(iterator: object, batch: object, *args: object) -> None:
         if current := getattr(iterator, ATTRIBUTE):
+            for indices in current.tasks[len(current.fingerprints):][:1]:
+                loader_steps.note_indices(indices, iterator)
             current.fingerprints.append(fingerprint(batch))
 
     setattr(kind, ATTRIBUTE, None)

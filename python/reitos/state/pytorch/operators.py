@@ -23,7 +23,7 @@ from typing import Any
 
 from reitos.adapters import Unsaveable
 from reitos.patches import patching
-from reitos.state.common.user_code import MAIN_MODULES
+from reitos.state.common.user_code import MAIN_MODULES, frame_module
 from reitos.wording.messages import message
 from reitos.wording.stored_reasons import stored_reason
 
@@ -98,27 +98,23 @@ def _new_record(library: Any) -> Record:
 # ---- recording ----
 
 
-def _module_of(frame: types.FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
 def _provider(frame: types.FrameType | None) -> str | None:
     """The module that makes a registration again in a new process: one that is being imported, or PyTorch."""
-    while frame is not None and _module_of(frame).startswith(GO_BETWEENS):
+    while frame is not None and frame_module(frame).startswith(GO_BETWEENS):
         frame = frame.f_back
-    is_internal = frame is not None and _module_of(frame).partition(".")[0] == "torch"
+    is_internal = frame is not None and frame_module(frame).partition(".")[0] == "torch"
     while frame is not None:
         if frame.f_back is not None and frame.f_back.f_code.co_filename.startswith("<frozen importlib"):
-            return _module_of(frame)
+            return frame_module(frame)
         frame = frame.f_back
     return "torch" if is_internal else None
 
 
 def _note(library: Any, call: Call, result: object, caller: types.FrameType) -> None:
-    is_definition, is_custom = call[0] == "define", _module_of(caller) == CUSTOM_OPS
+    is_definition, is_custom = call[0] == "define", frame_module(caller) == CUSTOM_OPS
     if is_custom and not is_definition:
         return
-    if _module_of(caller) == FAKE_IMPL:  # part of _register_fake(), which repeats it
+    if frame_module(caller) == FAKE_IMPL:  # part of _register_fake(), which repeats it
         return
     provider, name = _provider(caller), f"{library.ns}::{result}".partition(".")[0]
     if provider is not None:

@@ -34,6 +34,7 @@ _works: list[Any] = []  # asynchronous collectives on the CPU that may be unfini
 _first_timeouts: dict[int, dict[str, float]] = {}  # _timeouts_of() each group, when it was made
 _open_store: Callable[[], Any]  # see expect()
 _failure: Exception | None = None  # of a repeated call
+has_script_ended = False  # nothing continues from a later save, so its groups may have been destroyed
 
 
 def _encode(value: Any) -> Any:
@@ -251,7 +252,7 @@ def restore_timeouts() -> None:
 
 
 def reduce_group(group: Any) -> tuple[Any, ...]:
-    return group_at, (index_of(group),)
+    return group_at, (0 if has_script_ended else index_of(group),)
 
 
 def group_at(index: int) -> Any:

@@ -221,6 +221,8 @@ class Tensors:
 
 def make_storage(memory, device, shared, pinned=None):
     import torch
+    if displaced.is_host_only and device != "meta":
+        device = shared = pinned = None
     if memory is None:
         if device == "meta":
             return torch.UntypedStorage(0, device=device)  # it grows with the tensors that use it
@@ -299,6 +301,8 @@ def fill_tensor(v, state):
 
 def make_generator(device, state):
     import torch
+    if displaced.is_host_only and device != "cpu":
+        return None  # its failure would cost all local variables
     g = torch.Generator(device)
     g.set_state(from_raw(state))
     return g

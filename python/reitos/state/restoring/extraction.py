@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos import _state
-from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
+from reitos.state.common.restored import ALL_VARIABLES, CARRIED, RUNNING_CELL, abridged, counted
 from reitos.state.objects import load_notes, restored_threads, substitutes
 from reitos.state.process import repeated_imports
 from reitos.state.restoring import saved_locals
@@ -23,6 +23,11 @@ from reitos.state.restoring.global_reads import GlobalReads
 from reitos.state.restoring.saved_modules import SavedModules, import_submodules
 
 SLICE_S = 0.1  # between two chances for an interrupt
+NOT_EXPORTED = "it was not exported"  # as in tree_select() of src/saving/state/tree_diff.c
+
+
+class Incomplete(Exception):
+    """`reitos export --for` has left out a variable that turns out to be needed."""
 
 
 class Unavailable(Exception):
@@ -49,7 +54,8 @@ def describe_absence(variables: Sequence[str], local_paths: Sequence[str] = ()) 
 
 
 class _Extraction:
-    def __init__(self, image: Sequence[int], namespace: dict[str, Any], folder: str | None) -> None:
+    def __init__(self, image: Sequence[int], namespace: dict[str, Any], folder: str | None,
+                 imported: set[str] | None = None) -> None:
         self._namespace = namespace
         self.context = DetachedContext(namespace)
         self.reads = GlobalReads(namespace, self.context.adopt)
@@ -62,10 +68,13 @@ class _Extraction:
         self._globals: set[str] = set()  # those that are bound, or have failed
         self._applied: set[str] = set()  # variables of modules
         self.notes_on_locals: list[str] = []
-        self.modules = SavedModules(self._values[None] if self._decode(None) else {}, folder)
+        self.modules = SavedModules(self._values[None] if self._decode(None) else {}, folder, imported)
         self.context.modules.clear()
 
     def _decode(self, name: str | None) -> bool:
+        if self._failures.get(name) == NOT_EXPORTED:
+            self.context.disarm(self._values, {})  # these copies are dropped
+            raise Incomplete(name)
         if name not in self.numbers or name in self._failures:
             return False
         while name not in self._values and name not in self._failures:
@@ -84,7 +93,16 @@ class _Extraction:
     def _is_users(self, namespace: dict[str, Any]) -> bool:
         return namespace is self._namespace or self.modules.is_own(namespace.get("__name__"))
 
+    def _load_all(self) -> dict[str, Any]:
+        found = {name: self._values[name] for name in self._names if name.isidentifier() and self._decode(name)}
+        if self._decode(RUNNING_CELL):
+            saved = saved_locals.read_all(self._values[RUNNING_CELL], self._is_users)
+            found.update((local.path, local.value) for local in saved if local.is_users)
+        return found
+
     def value_of(self, name: str, only_local: bool) -> Any:
+        if name == ALL_VARIABLES:
+            return self._load_all()
         if name.isidentifier() and name in self.numbers and not only_local:
             if not self._decode(name):
                 raise Unavailable(name, self._why_missing(name))
@@ -162,14 +180,15 @@ def new_namespace() -> dict[str, Any]:
 
 @repeated_imports.restoring(is_lazy=True)
 def extract(image: Sequence[int], names: Sequence[str], namespace: dict[str, Any], folder: str | None = None,
-            only_locals: bool = False) -> Extracted:
+            only_locals: bool = False, imported: set[str] | None = None) -> Extracted:
     """`image`: its descriptor and those of its packs. `namespace`, from new_namespace(), gets the globals.
 
     `folder` is searched for the user's modules. A name that is no variable is looked for in the saved frames.
+    Raises Incomplete if the image is partial. `imported` is as for SavedModules.
     """
     first: list[str] = []
     while True:
-        extraction = _Extraction(image, namespace, folder)
+        extraction = _Extraction(image, namespace, folder, imported)
         try:
             with extraction.modules.searched():
                 extraction.bind_globals([], first)

@@ -115,7 +115,6 @@ class Recovery:
         self._looked: list[str] | None = None  # variables that the image's save compared; None for all
         self._last_coalesced = 0  # the last cell with a log entry, if the image lacks its results
         self._read_error: str | None = None  # why the daemon could not read the version
-        self._damaged: dict[str, str] | None = None  # mapped arrays that failed verification, once known
         self._fallback: dict[str, int] | None = None  # the damaged version that an earlier one replaces
         self._mismatch: str | None = None  # the last report that the store and its index do not match
         self._lazy_objects_min = int(os.environ.pop("REITOS_STATE_LATE", OBJECTS_MIN))
@@ -146,6 +145,8 @@ class Recovery:
         self.on_mismatch(reply)
         if self.state.pending and (evicted_us := reply.get("evicted")):
             self._notices.tell(message("state-evicted", time=describe_time(evicted_us / 1e6)), True)
+        if self.state.pending and self._cause == "host-lost" and reply.get("copy_files"):
+            self._notices.tell(message("last-files-not-replicated"), True)
         if self.state.pending:
             self.state.on_welcome(reply)
             self._fallback = reply.get("damaged")
@@ -169,10 +170,6 @@ class Recovery:
         if self._mismatch and not before:
             self._notices.tell(message("store-mismatch", problem=self._mismatch), True)
 
-    def on_checked(self, message: dict[str, Any]) -> None:
-        self._damaged = message.get("damaged", {})
-        self._report_damage()
-
     def on_saved(self) -> None:
         if self.restored is not None:
             self.restored.past = True
@@ -180,17 +177,6 @@ class Recovery:
     def on_checkout(self) -> None:
         if self.restored is not None:
             self.restored.past, self.restored.report = True, {}
-
-    def _report_damage(self) -> None:
-        if self.restored is None or self._damaged is None:
-            return
-        self.restored.mapped = False
-        for name, why in self._damaged.items():
-            if self.restored.report.get(name, ("",))[0] == "missing":
-                continue  # it was not restored at all
-            self.restored.report[name] = "damaged", why
-            text = message("variable-damaged", name=name, why=why)
-            self._notices.tell(losses.note(text, losses.INEXACT, [name]), True)
 
     # ---- a deferred resume ----
 
@@ -297,7 +283,6 @@ class Recovery:
             self._queue.notes.append(f"the state before could not be restored: {restored.error}")
         elif missing := restored.missing():
             self._queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
-        self._report_damage()
         self._plan_advice(restored)
 
     def _plan_advice(self, restored: Any, returned: Collection[str] = ()) -> None:
@@ -467,7 +452,6 @@ class Recovery:
             restored.native = native_types.held_by(report)
             restored.statements = creating_statement.for_connections(restored.missing(),
                                                                      self._host.namespace.get("_ih", ()))
-            restored.mapped = len(image) > 1
             if late:
                 restored.left, late.made = late.left, self._on_loaded
             if self._looked is not None:

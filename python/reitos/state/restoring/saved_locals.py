@@ -40,6 +40,9 @@ def read_all(running_cell: dict[str, Any], is_users: Callable[[dict[str, Any]], 
                 variables[name] = cell.cell_contents
         for name in filter(str.isidentifier, variables):
             yield Local(function.__code__.co_name, name, variables[name], is_users(function.__globals__))
+    for function, variables in running_cell.get("returned", {}).items():  # of a finished script
+        for name in variables:
+            yield Local(function, name, variables[name], True)
 
 
 def find(found: list[Local], name: str) -> list[Local]:

@@ -36,11 +36,14 @@ def import_submodules(namespace: dict[str, Any], paths: Iterable[tuple[str, ...]
 
 
 class SavedModules:
-    """`ambient` is the version's state of the process. `folder` has the notebook or script now."""
+    """`ambient` is the version's state of the process. `folder` has the notebook or script now.
 
-    def __init__(self, ambient: dict[str, Any], folder: str | None) -> None:
+    `imported` names the modules that this process had before its first attempt, and defaults to all it has.
+    """
+
+    def __init__(self, ambient: dict[str, Any], folder: str | None, imported: set[str] | None) -> None:
         self._sums: dict[str, int | None] = ambient.get("own_modules", {})
-        self._imported_before = set(sys.modules)
+        self._imported_before = imported or set(sys.modules)
         self._differing: list[str] = []
         cwd = ambient.get("folder", "")
         added = [os.path.join(cwd, entry) for entry in ambient.get("path", ())]

@@ -6,11 +6,14 @@ copies of those that it read there, which are saved with it.
 
 from __future__ import annotations
 
+import gc
 import inspect
 from collections.abc import Sequence
 from typing import Any
 
 from reitos import _state
+from reitos.state.common import reach
+from reitos.state.common.reflection import lookup
 from reitos.state.common.restored import abridged, counted, missing_of
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
@@ -23,6 +26,33 @@ from reitos.wording.messages import message
 
 def _holds_data(value: object) -> bool:
     return not (inspect.isclass(value) or inspect.isfunction(value) or inspect.ismodule(value))
+
+
+def _is_optimizer(value: object) -> bool:
+    """Returns whether the value is an optimizer or its schedule, judging by the names of its classes."""
+    return any(kind.__name__.endswith(("Optimizer", "Scheduler")) for kind in type(value).__mro__)
+
+
+def _list_parameters(value: Any) -> set[int]:
+    """Returns the id() of each parameter of a model that lists them as PyTorch's do."""
+    if inspect.isfunction(lookup(type(value), "parameters")):
+        return set(map(id, value.parameters()))
+    return set()
+
+
+def _find_detached(namespace: dict[str, Any], names: set[str], others: list[str]) -> list[str]:
+    """Returns the optimizers and models among `others` that would stop training once `names` are replaced."""
+    # The search stops at each replaced object, so it starts inside the optimizers.
+    optimizers = {name: gc.get_referents(namespace[name]) for name in (*names, *others)
+                  if _is_optimizer(namespace[name])}
+    if not optimizers:
+        return []
+    replaced = {id(namespace[name]) for name in names}
+    replaced.update(*(_list_parameters(namespace[name]) for name in names))
+    staying = {name: _list_parameters(namespace[name]) - replaced for name in others}
+    held = reach.find(optimizers, replaced.union(*staying.values(), [id(namespace)]))
+    abandoned = {each for name in names for each in held.get(name, ())}
+    return [name for name in others if replaced.intersection(held.get(name, ())) or staying[name] & abandoned]
 
 
 def _take_from_other(image: list[int], names: Sequence[str], notes: list[str]) -> dict[str, Any]:
@@ -86,7 +116,12 @@ def restore_variables(checkout: Checkout, version: str, names: Sequence[str]) ->
     if head:
         sharing = ask("sharing", version=head, names=list(assigned))[0]["names"]
         separated.update(name for name in sharing if _holds_data(namespace.get(name)))
+    others = sorted(filter(counted, separated.intersection(namespace).difference(assigned)))
+    if detached := _find_detached(namespace, assigned.keys() & namespace.keys(), others):
+        # Training would go on without an error, and never change the model.
+        raise Refusal(message("restore-leaves-optimizer", names=abridged(detached), version=version,
+                              arguments=" ".join([*names, *detached])))
     namespace.update(assigned)
-    if others := sorted(filter(counted, separated.intersection(namespace).difference(assigned))):
+    if others:
         notes.insert(0, f"These may no longer share objects with what was restored: {abridged(others)}.")
     return [message("variable-restored", names=abridged(list(assigned)), version=version), *notes]

@@ -231,9 +231,9 @@ class Changes:
         """Names that were only looked at, and to which nothing refers that was written with them."""
         if self.whole:
             return set()
-        used = {other for _, _, imports, *_ in info.values() for other in imports}
+        used = {other for found in info.values() for other in found[2]}
         used |= self.withdrawn  # the store lacks what is known of these
-        return {name for name, (digest, _, imports, *_) in info.items()
+        return {name for name, (digest, _, imports, _, _, _) in info.items()
                 if digest is not None and not imports and name not in used and name in self.names
                 and self.names[name].digest == digest and not self.names[name].imports} - {None}
 
@@ -315,8 +315,10 @@ class Changes:
         self.just_lost.update(placeholders.find_hidden(hidden, candidates))
 
     def has_vital_loss(self, name):
+        if name not in self.lost:  # a save asks for each variable, and the import is slow
+            return False
         from reitos.state.objects import placeholders
-        return any(type(why) is placeholders.Vital for why in self.lost.get(name, {}).values())
+        return any(type(why) is placeholders.Vital for why in self.lost[name].values())
 
     def unsaved_names(self):
         """Those that a restore would not return, or not completely."""

@@ -70,7 +70,7 @@ static json_t *build_request(const struct cli *c, const struct verb *verb)
     for (int i = 0; i < c->nvalues; i++) {
         const char *option = c->values[i].option->name;
         if (conf_word(TEXT_OPTIONS, option) &&
-            json_object_set_new(request, option, json_string(c->values[i].value)) < 0)
+            json_set_str(request, option, c->values[i].value) < 0)
             return NULL;
     }
     return STEAL(request);

@@ -23,12 +23,9 @@ static int call_quietly(const struct cli *c, json_t *request, json_t **ret, stru
 int admin_call(const struct cli *c, json_t *request, json_t **ret, struct err *e)
 {
     int rc = call_quietly(c, request, ret, e);
-    size_t i;
-    json_t *host;
     if (rc < 0)
         return rc;
-    json_array_foreach(json_object_get(*ret, "omitted"), i, host)
-    {
+    json_foreach_item(host, json_object_get(*ret, "omitted")) {
         fprintf(stderr, "reitos %s: %s is omitted: %s\n", c->command->name,
                 json_get_str(host, "host", ""), json_get_str(host, "reason", ""));
     }
@@ -37,17 +34,15 @@ int admin_call(const struct cli *c, json_t *request, json_t **ret, struct err *e
 
 json_t *admin_list_other_users(const struct cli *c)
 {
-    json_t *others = json_array(), *row;
+    json_t *others = json_array();
     autojson json_t *list = NULL;
     struct err e = {0};
-    size_t i;
     if (geteuid() != 0 || !*c->conf.broker)
         return others;
     if (admin_call(c, json_pack("{s:s}", "verb", "list"), &list, &e) < 0)
         fprintf(stderr, "reitos %s: other users are omitted: %s\n", c->command->name, e.msg);
     const struct passwd *root = getpwuid(0);
-    json_array_foreach(json_object_get(list, "kernels"), i, row)
-    {
+    json_foreach_item(row, json_object_get(list, "kernels")) {
         if (strcmp(json_get_str(row, "user", ""), root ? root->pw_name : "0") != 0)
             json_array_append(others, row);
     }
@@ -57,10 +52,9 @@ json_t *admin_list_other_users(const struct cli *c)
 int admin_pick(const json_t *workloads, const char *id, const char *user, json_t **ret,
                struct err *e)
 {
-    json_t *found = NULL, *row;
-    size_t i, prefixes = 0, equals = 0;
-    json_array_foreach(workloads, i, row)
-    {
+    json_t *found = NULL;
+    size_t prefixes = 0, equals = 0;
+    json_foreach_item(row, workloads) {
         const char *candidate = json_get_str(row, "id", "");
         if (!*id || !text_starts_with(candidate, id) ||
             (user && strcmp(json_get_str(row, "user", ""), user) != 0))

@@ -25,7 +25,7 @@ static void join_array(json_t *row, const char *key)
         else
             buf_add(&text, "%s%lld", i ? "," : "", (long long)json_integer_value(item));
     }
-    json_object_set_new(row, key, json_string(buf_str(&text)));
+    json_set_str(row, key, buf_str(&text));
 }
 
 static const char *sort_key; /* qsort() takes no argument */
@@ -65,7 +65,7 @@ static void print_workloads(const struct cli *c, json_t *result)
         if (strlen(id) == UUID_LENGTH && !strcmp(json_get_str(row, "kind", ""), "kernel"))
             json_object_set_new(row, "id", json_stringn(id, 8));
         if (json_is_number(json_object_get(row, "seconds")))
-            json_object_set_new(row, "seconds", json_integer((json_int_t)number(row, "seconds")));
+            json_set_int(row, "seconds", (json_int_t)number(row, "seconds"));
         join_array(row, "gpus");
     }
     PRINT_ROWS(c, rows, columns);
@@ -97,10 +97,9 @@ static void print_users(const struct cli *c, json_t *result)
                                                 {"gpu_hours_left", "GPU-H LEFT", 1},
                                                 {"priority", "PRIORITY", 1}};
     autojson json_t *seen = json_object(), *all = json_array();
-    size_t i, j;
-    json_t *user, *limit;
-    json_array_foreach(json_object_get(result, "users"), i, user)
-    {
+    size_t j;
+    json_t *limit;
+    json_foreach_item(user, json_object_get(result, "users")) {
         json_array_foreach(json_object_get(user, "limits"), j, limit)
         {
             if (json_object_get(seen, json_get_str(limit, "name", "")))
@@ -154,7 +153,7 @@ static void add_usage(json_t *sum, const json_t *row)
         const char *key = usage_columns[i].key;
         json_object_set_new(sum, key, json_real(number(sum, key) + number(row, key)));
     }
-    json_object_set_new(sum, "cells", json_integer((json_int_t)number(sum, "cells")));
+    json_set_int(sum, "cells", (json_int_t)number(sum, "cells"));
 }
 
 static void round_usage(json_t *row)
@@ -169,12 +168,10 @@ static void print_usage(const struct cli *c, json_t *result)
 {
     autojson json_t *by_host = sorted_by(json_object_get(result, "usage"), "user");
     autojson json_t *rows = json_array(), *total = json_pack("{s:s}", "user", "(all)");
-    json_t *row, *sum = NULL;
+    json_t *sum = NULL;
     bool simulated = false;
-    size_t i;
     add_usage(total, NULL);
-    json_array_foreach(by_host, i, row)
-    {
+    json_foreach_item(row, by_host) {
         const char *user = json_get_str(row, "user", "");
         if (!sum || strcmp(json_get_str(sum, "user", ""), user) != 0)
             json_array_append_new(rows, sum = json_pack("{s:s}", "user", user));
@@ -190,7 +187,8 @@ static void print_usage(const struct cli *c, json_t *result)
         return;
     }
     json_array_append(rows, total);
-    json_array_foreach(rows, i, row) round_usage(row);
+    json_foreach_item(row, rows)
+        round_usage(row);
     PRINT_ROWS(c, rows, usage_columns);
     if (simulated)
         puts("\nThis includes SIMULATED devices.");
@@ -224,10 +222,7 @@ void admin_print(const struct cli *c, const char *verb, json_t *result)
 
 void admin_print_allowance(const json_t *allowance)
 {
-    size_t i;
-    json_t *limit;
-    json_array_foreach(json_object_get(allowance, "limits"), i, limit)
-    {
+    json_foreach_item(limit, json_object_get(allowance, "limits")) {
         char resets[SYS_TIME_MAX];
         const char *name = json_get_str(limit, "name", "");
         if (!*json_get_str(limit, "limit", ""))

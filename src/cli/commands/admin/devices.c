@@ -14,10 +14,7 @@
 static char *joined(const json_t *list)
 {
     struct buf b = BUF_INIT(1 << 16);
-    size_t i;
-    json_t *v;
-    json_array_foreach(list, i, v)
-    {
+    json_foreach_item(v, list) {
         if (json_is_string(v))
             buf_add(&b, "%s%s", b.len ? " " : "", json_string_value(v));
         else
@@ -78,6 +75,9 @@ static char *state_of(const json_t *loan)
                          (long long)json_get_int(loan, "before", 0) + 1);
     if (*json_get_str(loan, "reason", ""))
         return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
+    long long mib = json_get_int(loan, "offloaded", 0) >> 20;
+    if (mib)
+        return xasprintf("idle, %lld MiB offloaded", mib);
     if (!strcmp(state, "left")) /* its process is still there */
         return xstrdup("idle, on the GPU");
     if (!strcmp(state, "runs"))
@@ -90,7 +90,7 @@ static char *state_of(const json_t *loan)
 static char *describe_loss(const json_t *loan)
 {
     double lost = json_number_value(json_object_get(loan, "lost_seconds"));
-    double seconds = json_number_value(json_object_get(loan, "seconds"));
+    double seconds = json_number_value(json_object_get(loan, "total_seconds"));
     if (lost < 1 || lost > seconds) /* a restart before the request is no share of its time */
         return xstrdup("");
     return xasprintf("%.0f s (%.0f%%)", lost, 100 * lost / seconds);
@@ -98,10 +98,7 @@ static char *describe_loss(const json_t *loan)
 
 static void print_site(const json_t *site)
 {
-    size_t i;
-    json_t *host;
-    json_array_foreach(json_object_get(site, "others"), i, host)
-    {
+    json_foreach_item(host, json_object_get(site, "others")) {
         printf("host     %s: ", json_get_str(host, "host", ""));
         if (json_get_bool(host, "up", 0))
             printf("%lld of %lld devices free\n", (long long)json_get_int(host, "free", 0),
@@ -133,10 +130,8 @@ static void print_tenants(struct cli *c, const json_t *answer, const json_t *ker
         {"state", "STATE", 0}, {"devices", "DEVICES", 0},
     };
     autojson json_t *rows = json_array();
-    size_t i, hidden = json_get_str(answer, "broker", NULL) ? 0 : 1;
-    json_t *v;
-    json_array_foreach(json_object_get(answer, "tenants"), i, v)
-    {
+    size_t hidden = json_get_str(answer, "broker", NULL) ? 0 : 1;
+    json_foreach_item(v, json_object_get(answer, "tenants")) {
         autofree char *owner = describe_owner(kernels, json_get_str(v, "kernel", ""));
         autofree char *devices = joined(json_object_get(v, "devices"));
         autofree char *residency = describe_residency(v);
@@ -164,8 +159,6 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     const json_t *devices = json_object_get(answer, "devices");
     const char *fault = json_get_str(answer, "fault", "");
     autofree char *cores = joined(json_object_get(answer, "cores"));
-    size_t i;
-    json_t *v;
     const char *broker = json_get_str(answer, "broker", NULL);
     if (broker)
         printf("broker   %s\n", broker);
@@ -178,10 +171,10 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
         printf("limit    %s for each user\n", json_get_str(answer, "user_limit", ""));
     if (*json_get_str(answer, "group_limit", ""))
         printf("groups   %s\n", json_get_str(answer, "group_limit", ""));
-    json_array_foreach(devices, i, v) print_device(v);
+    json_foreach_item(v, devices)
+        print_device(v);
     print_site(json_object_get(answer, "site"));
-    json_array_foreach(json_object_get(answer, "unleased"), i, v)
-    {
+    json_foreach_item(v, json_object_get(answer, "unleased")) {
         printf("unleased %s, pid %lld, on GPU %lld for %.0f s\n", json_get_str(v, "user", ""),
                (long long)json_get_int(v, "pid", 0), (long long)json_get_int(v, "device", 0),
                json_number_value(json_object_get(v, "seconds")));
@@ -189,8 +182,7 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     if (*fault)
         printf("GPUs     %s\n", fault);
     autojson json_t *rows = json_array();
-    json_array_foreach(json_object_get(answer, "loans"), i, v)
-    {
+    json_foreach_item(v, json_object_get(answer, "loans")) {
         autofree char *owner = describe_owner(kernels, json_get_str(v, "kernel", ""));
         autofree char *has = joined(json_object_get(v, "devices"));
         autofree char *on = joined(json_object_get(v, "cores"));

@@ -91,9 +91,8 @@ static int run_nodes(struct cli *c, struct err *e)
         return 0;
     }
     autojson json_t *rows = json_array();
-    size_t i;
-    json_t *n;
-    json_array_foreach(nodes, i, n) json_array_append_new(rows, row_of(n));
+    json_foreach_item(n, nodes)
+        json_array_append_new(rows, row_of(n));
     cli_print_rows(c, rows, columns, COUNTOF(columns));
     return 0;
 }
@@ -128,12 +127,9 @@ static int kernels_at(const struct cli *c, const char *node, int64_t *ret, int *
                       struct err *e)
 {
     autojson json_t *nodes = NULL;
-    size_t i;
-    json_t *n;
     int rc = ask_nodes(c, &nodes, e);
     *ret = *ret_open = 0;
-    json_array_foreach(nodes, i, n)
-    {
+    json_foreach_item(n, nodes) {
         const json_t *load = json_object_get(n, "load");
         if (!strcmp(json_get_str(n, "name", ""), node))
             *ret = json_get_int(load, "kernels", 0);
@@ -161,10 +157,7 @@ static void report_blocked_kernels(const struct cli *c, const char *path, json_t
     struct err why = {0};
     if (api_call(c, "GET", path, NULL, &status, &why) < 0)
         return; /* the reasons only add to the count */
-    size_t i;
-    json_t *k;
-    json_array_foreach(json_object_get(status, "kernels"), i, k)
-    {
+    json_foreach_item(k, json_object_get(status, "kernels")) {
         const char *id = json_get_str(k, "id", ""), *notebook = json_get_str(k, "path", "");
         if (!json_equal(json_object_get(reported, id), k))
             fprintf(stderr, "  kernel %.8s (%s): %s\n", id, *notebook ? notebook : "no notebook",

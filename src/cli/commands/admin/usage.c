@@ -107,10 +107,9 @@ static json_t *row_of(enum usage_by by, const struct usage_terms *terms, const s
         {"cost", u->devices / HOUR * device + leased_kwh * energy, device <= 0 && energy <= 0},
         {"energy_cost", kwh * energy, energy <= 0},
     };
-    json_object_set_new(row, "cells", json_integer((json_int_t)u->cells));
+    json_set_int(row, "cells", (json_int_t)u->cells);
     /* Earlier releases, and the broker for other users, have recorded only leases. */
-    json_object_set_new(row, "runs",
-                        json_integer((json_int_t)MIN(RUNS_MAX, MAX(f->runs, (double)u->cells))));
+    json_set_int(row, "runs", (json_int_t)MIN(RUNS_MAX, MAX(f->runs, (double)u->cells)));
     for (size_t i = 0; i < COUNTOF(figures); i++)
         json_object_set_new(row, figures[i].name,
                             figures[i].unknown ? json_null() : json_real(figures[i].value));

@@ -50,8 +50,8 @@ static void add_node(struct merge *m, const json_t *node)
                              ? xasprintf("%.*s%s", (int)(port - address), address, broker)
                              : xstrdup(name);
     bool is_new = !json_object_get(m->logs, log);
-    json_object_set_new(m->logs, log, json_true());
-    json_object_set_new(m->nodes, name, json_boolean(is_new));
+    json_set_bool(m->logs, log, true);
+    json_set_bool(m->nodes, name, is_new);
     if (is_new)
         m->source->unreadable += (uint64_t)json_get_int(index, "unreadable", 0);
     const json_t *days = json_object_get(index, "days");

@@ -40,12 +40,14 @@ static int run_export(struct cli *c, struct err *e)
         rc = mirror_store_open(c->conf.data, c->conf.mirror, &o, &store, e);
     if (rc < 0)
         return rc;
-    rc = state_tree_write(store, &tree, STDOUT_FILENO, e);
+    rc = state_tree_map(store, &tree, cli_value(c, "for"), STDOUT_FILENO, NULL, e);
     store_close(store);
     return rc < 0 ? rc : 0;
 }
 
-static const struct cli_option options[] = {CLI_OPTIONS_END};
+static const struct cli_option options[] = {
+    {"for", 0, "NAME", "leave out the large arrays that the variable NAME does not refer to"},
+    CLI_OPTIONS_END};
 
 const struct cli_command cli_export = {
     .name = "export",

@@ -13,13 +13,11 @@ static int is_version(const char *s)
 
 static void print_list(const json_t *answer, const char *key, const char *said)
 {
-    const json_t *list = json_object_get(answer, key), *v;
-    size_t i;
+    const json_t *list = json_object_get(answer, key);
     if (!json_array_size(list))
         return;
     fputs(said, stdout);
-    json_array_foreach(list, i, v)
-    {
+    json_foreach_item(v, list) {
         if (json_is_string(v))
             printf(" %s", json_string_value(v));
         else
@@ -64,6 +62,11 @@ static int run_forget(struct cli *c, struct err *e)
         cli_print_json(answer);
     else
         print(c, answer, what);
+    if (!c->json)
+        puts("Copies may remain in other variables, the notebook file, IPython's history, a "
+             "kernel's "
+             "stored output, samples beside a script, and a mirror, which erases later and may "
+             "keep old copies.");
     const char *remains = json_get_str(answer, "remains", NULL);
     return remains ? err_set(e, ERR_IO,
                              "removed from all versions, but the data may remain on disk: %s. Run "

@@ -1,6 +1,5 @@
 /* reitos log: the versions of a notebook (versions.c), or what a kernel said, from its journal. */
 #include <dirent.h>
-#include <errno.h>
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
@@ -141,11 +140,8 @@ static char *message_line(const struct view *v, struct jmsg *m, const struct jhe
 
 static int put_joined(struct buf *b, const json_t *v, const char *sep)
 {
-    const json_t *line;
-    size_t i;
     int r = json_is_string(v) ? buf_puts(b, json_string_value(v)) : 0;
-    json_array_foreach(v, i, line)
-    {
+    json_foreach_item(line, v) {
         if (r >= 0 && json_is_string(line))
             r = buf_puts(b, json_string_value(line));
         if (r >= 0)
@@ -174,11 +170,8 @@ static int put_output(struct buf *b, const json_t *o)
 static void close_cell(struct view *v, size_t at)
 {
     struct buf b = BUF_INIT(TEXT_MAX);
-    const json_t *o;
-    size_t i;
     int r = buf_puts(&b, v->heads[at] ? v->heads[at] : "");
-    json_array_foreach(nb_cell_outputs(v->folds[at]), i, o)
-    {
+    json_foreach_item(o, nb_cell_outputs(v->folds[at])) {
         if (r >= 0)
             r = put_output(&b, o); /* past the limit the rest is left out */
     }
@@ -203,7 +196,7 @@ static size_t cell_of(struct view *v, const char *request)
     if (at == CELLS_MAX)
         return at;
     v->folds[at] = nb_cell_new();
-    json_object_set_new(v->cells, request, json_integer((json_int_t)at));
+    json_set_int(v->cells, request, (json_int_t)at);
     return at;
 }
 
@@ -256,7 +249,7 @@ static void live_output(struct jmsg *m, const struct jhead *h)
         printf("In [%lld]: %s\n", (long long)json_get_int(content, "execution_count", 0),
                json_get_str(content, "code", ""));
     } else if (is_output(h->msg_type)) {
-        json_object_set_new(content, "output_type", json_string(h->msg_type));
+        json_set_str(content, "output_type", h->msg_type);
         if (put_output(&b, content) >= 0)
             fputs(buf_str(&b), stdout);
     }

@@ -71,7 +71,7 @@ static json_t *append_cell(struct recovery *r, const char *id)
                              "metadata", "outputs");
     json_array_append_new(r->cells, cell);
     if (id) {
-        json_object_set_new(cell, "id", json_string(id));
+        json_set_str(cell, "id", id);
         json_object_set(r->by_id, id, cell);
     }
     return cell;
@@ -85,7 +85,7 @@ static void add_version(struct recovery *r, const json_t *version)
     json_t *cell = find_cell(r, version, code);
     if (!cell)
         cell = append_cell(r, notebook_cell_id(version));
-    json_object_set_new(cell, "source", json_string(code));
+    json_set_str(cell, "source", code);
     json_object_set(r->by_code, code, cell);
     if (*execution)
         json_object_set(r->by_execution, execution, cell);
@@ -94,14 +94,12 @@ static void add_version(struct recovery *r, const json_t *version)
 /* A notebook that was recovered before already has IDs of this form. */
 static void add_missing_ids(const struct recovery *r)
 {
-    size_t i, number = 0;
-    json_t *cell;
-    json_array_foreach(r->cells, i, cell)
-    {
+    size_t number = 0;
+    json_foreach_item(cell, r->cells) {
         while (!json_object_get(cell, "id")) {
             autofree char *id = xasprintf("recovered-%zu", ++number);
             if (!json_object_get(r->by_id, id))
-                json_object_set_new(cell, "id", json_string(id));
+                json_set_str(cell, "id", id);
         }
     }
 }

@@ -78,7 +78,7 @@ static int run_replay(struct cli *c, struct err *e)
     autofree char *path = xasprintf("reitos/api/kernels/%s/replay", kid);
     autojson json_t *body = json_object();
     if (c->noperands > 1)
-        json_object_set_new(body, "version", json_string(c->operands[1]));
+        json_set_str(body, "version", c->operands[1]);
     rc = api_call(c, "POST", path, body, &progress, e);
     if (rc < 0)
         return rc;

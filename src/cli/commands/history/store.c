@@ -30,8 +30,8 @@ static int du(const struct cli *c, struct store *s, struct err *e)
         return rc;
     struct attached_usage links = attached_usage(s);
     if (c->json) {
-        json_object_set_new(row, "linked", json_integer((json_int_t)links.bytes));
-        json_object_set_new(row, "linked_only", json_integer((json_int_t)links.sole_bytes));
+        json_set_int(row, "linked", (json_int_t)links.bytes);
+        json_set_int(row, "linked_only", (json_int_t)links.sole_bytes);
         json_object_set(row, "histories", histories);
         cli_print_json(row);
         return 0;

@@ -225,7 +225,7 @@ static void print_lost(const json_t *versions)
     json_t *count;
     json_foreach_item(version, versions) {
         notebook = notebook_of(version);
-        json_object_set_new(counts, notebook, json_integer(json_get_int(counts, notebook, 0) + 1));
+        json_set_int(counts, notebook, json_get_int(counts, notebook, 0) + 1);
     }
     json_object_foreach(counts, notebook, count)
     {

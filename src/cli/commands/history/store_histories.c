@@ -89,7 +89,7 @@ static json_t *table_row(const json_t *history)
     json_object_set_new(row, "last_saved",
                         json_sprintf("%.16s", json_get_str(history, "last_saved", "")));
     if (!path)
-        json_object_set_new(row, "path", json_string("(no notebook)"));
+        json_set_str(row, "path", "(no notebook)");
     else if (strcmp(status, "present") != 0)
         json_object_set_new(row, "path", json_sprintf("%s (%s)", path, status));
     return row;

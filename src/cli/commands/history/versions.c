@@ -166,12 +166,9 @@ static int explain(struct reader *r, const char *of, struct err *e)
 static void on_other_histories(void *arg, const struct err *e, const json_t *answer)
 {
     struct reader *r = arg;
-    size_t i;
-    json_t *other;
     if (e)
         r->why = *e;
-    json_array_foreach(json_object_get(answer, "others"), i, other)
-    {
+    json_foreach_item(other, json_object_get(answer, "others")) {
         const char *lineage = json_get_str(other, "lineage", "");
         if (!json_get_bool(other, "unmatched", 0))
             continue;
@@ -277,14 +274,13 @@ static int ask_and_confirm_damage(const struct cli *c, const char *of, json_t *q
     if (rc < 0 || !lists_damage(*ret))
         return rc;
     rc = ask_data_folder(c, of, json_incref(owned), 0, &later, e);
-    json_t *versions = json_object_get(*ret, "versions"), *first, *second;
-    size_t i, k;
+    json_t *versions = json_object_get(*ret, "versions"), *first;
+    size_t i;
     json_array_foreach(versions, i, first)
     {
         int64_t number =
             json_object_get(first, "damaged") ? json_get_int(first, "version", -1) : -1;
-        json_array_foreach(json_object_get(later, "versions"), k, second)
-        {
+        json_foreach_item(second, json_object_get(later, "versions")) {
             if (json_get_int(second, "version", 0) == number)
                 json_array_set(versions, i, second);
         }
@@ -302,7 +298,7 @@ static int take_version(json_t *question, const char *version, struct err *e)
         return err_set(e, ERR_INVALID, "give the notebook without :%.40s here", version);
     if (is_diff)
         json_object_set(question, "to", json_object_get(question, "from"));
-    if (json_object_set_new(question, is_diff ? "from" : "version", json_string(version)) < 0)
+    if (json_set_str(question, is_diff ? "from" : "version", version) < 0)
         return err_set(e, ERR_INVALID, "the name of the version is not valid UTF-8");
     return 0;
 }
@@ -355,7 +351,7 @@ int versions_ask(const struct cli *c, const char *of, json_t *question, int flag
     autofree char *node = cluster_local_node(c), *name = xstrndup(of, length ? length : strlen(of));
     struct served here;
     served_find(c, "any.ipynb", &here); /* other notebooks are relative to the current folder */
-    json_object_set_new(owned, "beside", json_string(node ? here.path : here.file));
+    json_set_str(owned, "beside", node ? here.path : here.file);
     served_free(&here);
     int rc = ask_directly(c, name, owned, flags, ret, e);
     if (rc != ERR_NOT_FOUND || has_own_history(c, name))
@@ -372,9 +368,7 @@ static int ask(const struct cli *c, json_t *question, json_t **ret, struct err *
 
 static void join(struct buf *b, const json_t *names)
 {
-    size_t i;
-    json_t *name;
-    json_array_foreach(names, i, name)
+    json_foreach_item(name, names)
         buf_add(b, "%s%s", b->len ? " " : "", json_string_value(name));
 }
 
@@ -445,9 +439,7 @@ int versions_log(struct cli *c, struct err *e)
         return 0;
     }
     autojson json_t *rows = json_array();
-    size_t i;
-    json_t *v;
-    json_array_foreach(json_object_get(answer, "versions"), i, v)
+    json_foreach_item(v, json_object_get(answer, "versions"))
         json_array_append_new(rows, version_row(v, json_get_int(answer, "head", 0)));
     cli_print_rows(c, rows, columns, COUNTOF(columns));
     return 0;
@@ -494,11 +486,8 @@ static int run_show(struct cli *c, struct err *e)
 
 static void add_changes(json_t *rows, const json_t *answer, const char *change)
 {
-    size_t i;
-    json_t *name;
-    json_array_foreach(json_object_get(answer, change), i, name)
-    {
-        json_object_set_new(name, "change", json_string(change));
+    json_foreach_item(name, json_object_get(answer, change)) {
+        json_set_str(name, "change", change);
         json_array_append(rows, name);
     }
 }
@@ -508,9 +497,9 @@ static int run_diff(struct cli *c, struct err *e)
     autojson json_t *answer = NULL;
     json_t *q = json_pack("{s:s}", "what", "diff");
     if (c->noperands > 1)
-        json_object_set_new(q, "from", json_string(c->operands[1]));
+        json_set_str(q, "from", c->operands[1]);
     if (c->noperands > 2)
-        json_object_set_new(q, "to", json_string(c->operands[2]));
+        json_set_str(q, "to", c->operands[2]);
     int rc = ask(c, q, &answer, e);
     if (rc < 0)
         return rc;
@@ -585,7 +574,7 @@ static int name_version(struct cli *c, const char *what, struct err *e)
     autojson json_t *answer = NULL;
     json_t *q = json_pack("{s:s,s:s}", "what", what, "name", c->operands[1]);
     if (!cli_given(c, "delete"))
-        json_object_set_new(q, "version", json_string(c->noperands > 2 ? c->operands[2] : "head"));
+        json_set_str(q, "version", c->noperands > 2 ? c->operands[2] : "head");
     int rc = ask(c, q, &answer, e);
     if (rc >= 0 && c->json)
         cli_print_json(answer);

@@ -185,10 +185,7 @@ static int tell_reason(struct run *r, const char *name, const json_t *version, s
     autojson json_t *answer = NULL;
     int rc =
         keep_ask(r->keep, json_pack("{s:s,s:O}", "what", "show", "version", version), &answer, e);
-    size_t i;
-    json_t *n;
-    json_array_foreach(json_object_get(answer, "names"), i, n)
-    {
+    json_foreach_item(n, json_object_get(answer, "names")) {
         if (!strcmp(json_get_str(n, "name", ""), name))
             fprintf(stderr, "Variable not restored: %s (%s)\n", name,
                     json_get_str(n, "reason", ""));
@@ -313,12 +310,10 @@ static int replace_output(struct run *r, const json_t *versions, int allow_error
     autojson json_t *shown = NULL;
     if (!output)
         return 0;
-    json_t *variable, *number = json_object_get(last, "version");
+    json_t *number = json_object_get(last, "version");
     int rc =
         keep_ask(r->keep, json_pack("{s:s,s:O}", "what", "show", "version", number), &shown, e);
-    size_t i;
-    json_array_foreach(json_object_get(shown, "names"), i, variable)
-    {
+    json_foreach_item(variable, json_object_get(shown, "names")) {
         if (strcmp(json_get_str(variable, "name", ""), FILE_MANIFEST) != 0)
             continue;
         fprintf(stderr,
@@ -343,6 +338,16 @@ static bool have_same_sources(const json_t *notebook, const json_t *other)
     return true;
 }
 
+/* Returns whether the unfinished cell would continue if the user accepted the edits before it. */
+static bool could_keep_savepoint(const struct run *r, const json_t *old, const json_t *versions,
+                                 struct resume_rules rules)
+{
+    rules.accepts_any_edit = true;
+    struct resume_plan plan = resume_plan_make(r->notebook, old, versions, rules);
+    resume_plan_free(&plan);
+    return plan.autosave != 0;
+}
+
 /* Fills nc->skip and *restore (heap); leaves them when there is nothing to go on with. */
 static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, struct err *e)
 {
@@ -365,6 +370,10 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     rules.starts_edited_again |= r->has_lost_place;
     rules.skips_savepoint = r->has_failed_to_load;
     struct resume_plan plan = resume_plan_make(r->notebook, old, versions, rules);
+    if (!plan.autosave && could_keep_savepoint(r, old, versions, rules)) {
+        resume_plan_free(&plan);
+        return err_set(e, ERR_INVALID, MSG_EDIT_DISCARDS_SAVEPOINT_TEXT);
+    }
     if (!r->has_failed_to_load && !rules.demands_savepoint)
         r->savepoint = plan.autosave;
     autojson json_t *edited = is_requeued ? json_deep_copy(r->notebook) : NULL;
@@ -508,16 +517,16 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
     autojson json_t *annotation = json_pack("{s:s,s:s}", "path", r->in, "owner", "reitos run");
     autojson json_t *env = kern_environ();
     if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
-        json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
+        json_set_str(env, "REITOS_STATE_COALESCE", "off");
     if (r->keep) /* the store may be passing from one process to another just then */
-        json_object_set_new(env, "REITOS_STATE_EXPECTED", json_string("1"));
+        json_set_str(env, "REITOS_STATE_EXPECTED", "1");
     if (!json_object_get(env, "REITOS_STATE_AUTOSAVE")) { /* only --resume uses autosaves */
         long long interval_s = cli_given(c, "resume") ? c->conf.autosave_interval : 0;
         json_object_set_new(env, "REITOS_STATE_AUTOSAVE", json_sprintf("%lld", interval_s));
     }
     if (r->takes_savepoints) {
         autofree char *origin = run_origin_describe(c, "notebook", NULL);
-        json_object_set_new(env, RUN_ORIGIN_VARIABLE, json_string(origin));
+        json_set_str(env, RUN_ORIGIN_VARIABLE, origin);
     }
     struct kern_conf kc = {.id = r->keep ? keep_kernel(r->keep) : NULL,
                            .spec = run_choose_kernelspec(r, c),
@@ -580,7 +589,9 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
     r->nbrun = nbrun_new(&r->loop, &nc);
     if (rc >= 0)
         rc = nbrun_save(r->nbrun, e); /* tells now whether the place can be written */
-    int left = !nc.skip || nc.skip < nbresume_count(r->notebook);
+    autofree char *unsent = xasprintf("%s.unsent", r->out); /* see results/of_notebook.py */
+    int left = !nc.skip || nc.skip < nbresume_count(r->notebook) ||
+               (nc.mirrored_out && access(unsent, F_OK) == 0);
     if (rc >= 0 && nc.is_dry_run && !restore) {
         autofree char *text = xasprintf(MSG_DRY_RUN_BETWEEN_CELLS_TEXT, (int)nc.skip,
                                         (int)nbresume_count(r->notebook));

@@ -12,6 +12,7 @@
 #define VARIABLE "REITOS_CONTINUE"
 #define DRY_RUN "REITOS_DRY_RUN" /* "text" or "json"; see script/common/dry_run.py */
 #define FORK "REITOS_FORK"       /* see script/back/fork_request.py */
+#define ANSWERS "apply|as-saved"
 #define VERSION_DIGITS_MAX 15
 
 int run_choice_check_from(const struct cli *c, struct err *e)
@@ -41,8 +42,8 @@ static int check_fork(const struct cli *c, struct err *e)
 
 int run_choice_check(const struct cli *c, struct err *e)
 {
-    static const char *const choices[] = {"apply", "as-saved", "dry-run", "from",   "fork",
-                                          "drill", "retry",    "stall",   "requeue"};
+    static const char *const choices[] = {"apply", "as-saved", "dry-run", "from", "fork",   "drill",
+                                          "retry", "stall",    "requeue", "kept", "elastic"};
     static const char *const writing[] = {"prepare-only", "record",     "seed",
                                           "replay-order", "order-seed", "deterministic"};
     for (size_t i = 0; i < COUNTOF(choices); i++)
@@ -63,14 +64,14 @@ int run_choice_check(const struct cli *c, struct err *e)
     return rc < 0 ? rc : run_choice_check_from(c, e);
 }
 
-/* An option overrules the answer that the environment has, and keeps its other words. */
+/* An answer to the plan overrules the one that the environment has. Its other words stay. */
 static void export_answer(const char *answer)
 {
     autofree char *old = xstrdup(sys.env(VARIABLE) ? sys.env(VARIABLE) : "");
     autofree char *words = xstrdup(answer);
     char *rest = old;
     for (char *word; (word = strsep(&rest, ", \t\n"));) {
-        if (!*word || conf_word("apply|as-saved", word))
+        if (!*word || (conf_word(ANSWERS, word) && conf_word(ANSWERS, answer)))
             continue;
         autofree char *before = words;
         words = xasprintf("%s,%s", before, word);
@@ -83,10 +84,10 @@ int run_choice_export(const struct cli *c, struct err *e)
     int rc = run_choice_check(c, e);
     if (rc < 0)
         return rc;
-    if (cli_given(c, "apply"))
-        export_answer("apply");
-    if (cli_given(c, "as-saved"))
-        export_answer("as-saved");
+    static const char *const words[] = {"apply", "as-saved", "kept", "elastic"};
+    for (size_t i = 0; i < COUNTOF(words); i++)
+        if (cli_given(c, words[i]))
+            export_answer(words[i]);
     if (cli_given(c, "dry-run"))
         sys_set_env(DRY_RUN, cli_given(c, "json") ? "json" : "text");
     if (cli_given(c, "fork")) {
@@ -113,6 +114,8 @@ bool run_choice_answer_requeue(void)
     struct resume_rules given = resume_rules_parse(sys.env(VARIABLE));
     if (!count || !strcmp(count, "0") || isatty(STDIN_FILENO) || sys.env(DRY_RUN))
         return false;
+    if (given.accepts_any_edit) /* --apply was meant for the plan of the job's first attempt */
+        sys_set_env("REITOS_SHOWN_PLAN", "earlier");
     if (given.accepts_any_edit || given.accepts_changed_code || given.starts_edited_again)
         return false;
     export_answer("as-saved");

@@ -16,7 +16,7 @@ int run_choice_check(const struct cli *c, struct err *e) WARN_UNUSED;
 int run_choice_export(const struct cli *c, struct err *e) WARN_UNUSED;
 
 /* Makes a notebook continue as saved if Slurm has requeued its job, and the command has no answer
- * of its own. Returns whether it has done so. */
+ * of its own. Returns whether it has done so. Its --apply accepts no newer change. */
 bool run_choice_answer_requeue(void);
 
 /* Whether --from takes the run itself back. With --fork, it names a savepoint of the original. */

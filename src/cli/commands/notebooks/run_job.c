@@ -314,12 +314,13 @@ static int run_hooked(const struct cli *c, struct job *job, struct command_end *
     return command_process_run(&command, ret, e);
 }
 
-/* A failure leaves files behind, and does not change the command's status. */
-static void end_attempt(const struct cli *c, const struct job *job, struct command_end end,
-                        int64_t seconds)
+/* Returns the status for `reitos run`. A failure here leaves files behind, and does not change it.
+ */
+static int end_attempt(const struct cli *c, const struct job *job, struct command_end end,
+                       int64_t seconds)
 {
     struct err e = {0};
-    int ignored;
+    int verdict = 0;
     autofree char *name = name_job(c);
     autofree char *status = xasprintf("%d", end.status);
     autofree char *duration = xasprintf("%lld", (long long)seconds);
@@ -330,12 +331,13 @@ static void end_attempt(const struct cli *c, const struct job *job, struct comma
         signalled = "paused";
     const char *notify = seconds >= c->conf.notify_after ? c->conf.notify_command : "";
     if (cli_given(c, "dry-run")) { /* its success does not finish the job */
-        signalled = "other";
+        signalled = "dry-run";
         notify = "";
     }
     const char *args[] = {job->attempt, status, signalled, name, duration, notify, NULL};
-    if (run_module(c, "reitos.script.steps.job_end", args, &ignored, &e) < 0)
+    if (run_module(c, "reitos.script.steps.job_end", args, &verdict, &e) < 0)
         fprintf(stderr, "reitos: Cannot clean up %s: %s\n", job->attempt, e.msg);
+    return verdict == W_EXITCODE(RUN_EXIT_NOT_MIRRORED, 0) ? verdict : end.status;
 }
 
 /* Records the step that --from means. Returns 0, the exit code of a refusal, or an error. */
@@ -382,7 +384,7 @@ static int run_attempt(const struct cli *c, struct job *job, struct err *e)
         end.status = W_EXITCODE(RUN_EXIT_PAUSED, 0);
     if (end.status == 0)
         warn_unless_hooked(job);
-    end_attempt(c, job, end, (sys.mono_us() - started_us) / 1000000);
+    end.status = end_attempt(c, job, end, (sys.mono_us() - started_us) / 1000000);
     script_footprint_free(job->footprint);
     command_process_exit(end.status);
 }

@@ -56,6 +56,8 @@ const struct cli_option run_options[] = {
     {"fork", 0, "RUN", "with --name, start at this run's last savepoint, or at that of --from"},
     {"apply", 0, NULL, "with --resume, accept the changes since the savepoint"},
     {"as-saved", 0, NULL, "with --resume, continue without those changes"},
+    {"kept", 0, NULL, "with --resume, use the savepoint even if the run would start over"},
+    {"elastic", 0, NULL, "with --resume, continue on any number of ranks without asking"},
     {"dry-run", 0, NULL, "with --resume, print those changes and run nothing"},
     {"drill", 0, NULL, "with --resume, kill the run early, continue it, compare and pause it"},
     {"retry", 0, "N", "with --resume, continue after a crash or a stall, N times without progress"},

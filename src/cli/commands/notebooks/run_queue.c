@@ -49,7 +49,7 @@ static int await_turn(const struct cli *c, const char *name, json_t **ret, struc
         autojson json_t *answer = NULL;
         json_t *request = json_pack("{s:s,s:s}", "op", "job", "job", name);
         if (cli_given(c, "need"))
-            json_object_set_new(request, "need", json_string(cli_value(c, "need")));
+            json_set_str(request, "need", cli_value(c, "need"));
         int rc = ask_shim(c, request, ASK_MS, &answer, e);
         if (rc < 0)
             return rc;

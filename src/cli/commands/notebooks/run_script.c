@@ -27,6 +27,7 @@
 #define STEP "REITOS_STEP" /* starts with the number of operands that are the interpreter's */
 #define FALLBACK "REITOS_STEP_FALLBACK" /* its interpreter; see script/common/step.py */
 #define FROM "REITOS_FROM"              /* see script/command.py */
+#define LOADING "REITOS_STORE_LOADING"  /* likewise */
 #define SHEBANG_MAX 256
 
 bool run_script_is_named(const char *operand)
@@ -86,7 +87,7 @@ int run_script_check_options(const struct cli *c, struct err *e)
     for (int i = 0; i < c->nvalues; i++)
         if (!conf_word(
                 "resume|from|name|apply|as-saved|dry-run|drill|json|output|data|mirror|need|broker|"
-                "fork|retry|stall|requeue",
+                "fork|retry|stall|requeue|kept|elastic",
                 c->values[i].option->name))
             return err_set(e, ERR_INVALID,
                            "--%s is for notebooks; put the script's own arguments after --",
@@ -156,6 +157,7 @@ static int exec_resumably(const struct cli *c, const char *const *python, struct
     int rc = script_store_start(c, run_file, &store, e);
     if (rc < 0)
         return rc;
+    sys_set_env(LOADING, "1");
     fcntl(store.control, F_SETFD, 0);
     fcntl(store.run_file, F_SETFD, 0);
     autofree char *control = xasprintf("%d", store.control);

@@ -70,7 +70,7 @@ static const struct action {
     {"show", "RUN", 2, 2, "json|output", show_run},
     {"continue", "RUN [-- ARGUMENT...]", 2, INT_MAX, "from|apply|as-saved|dry-run|json",
      runs_continue},
-    {"export", "RUN VARIABLE FILE", 4, 4, "from", runs_export},
+    {"export", "RUN [VARIABLE FILE]", 2, 4, "from", runs_export},
     {"pause", "RUN", 2, 2, "json|output", runs_pause},
     {"delete", "RUN", 2, 2, "json|output|force", runs_delete},
 };
@@ -119,15 +119,16 @@ static const struct cli_option options[] = {
 
 const struct cli_command cli_runs = {
     .name = "runs",
-    .operands = "[show|continue|pause|delete RUN | export RUN VARIABLE FILE]",
+    .operands = "[show|continue|pause|delete RUN | export RUN [VARIABLE FILE]]",
     .summary = "list notebooks' and scripts' runs, and continue, pause or delete one",
     .description =
         "Without an action, lists the runs of the data folder and its mirror. No server is needed. "
         "RUN is a name or an ID from the list, or the path of a script, a run file or a notebook.\n"
         "show lists a run's savepoints; * marks the one at which it continues.\n"
         "continue repeats its command in its folder. Arguments after -- replace the script's.\n"
-        "export writes one variable to a new file: with torch.save() for .pt, with NumPy for .npy, "
-        "as JSON for .json, and otherwise with pickle.\n"
+        "export writes one variable to a new file, whose ending gives the format: .safetensors, "
+        ".pt, .npz, .npy, .json or .pkl. A folder gets save_pretrained(). Without a variable, it "
+        "lists the models and optimizers.\n"
         "pause makes it take a savepoint and stop.\n"
         "delete removes its savepoints, also from the mirror, and a script's run files. It cannot "
         "be undone. A notebook keeps the versions of its cells.",

@@ -1,5 +1,4 @@
 /* What `reitos runs` prints about a stall, a diverged loss and the attempts of a run. */
-#include <string.h>
 #include <sys/param.h>
 
 #include "base/alloc.h"
@@ -44,10 +43,10 @@ static json_t *format_attempt(const json_t *attempt, size_t number)
     const json_t *lost = json_object_get(attempt, "lost_seconds");
     autofree char *end =
         terminal_text_clean(json_get_str(attempt, "cause", json_get_str(attempt, "state", "")));
-    json_object_set_new(row, "number", json_integer((json_int_t)number));
+    json_set_int(row, "number", (json_int_t)number);
     json_object_set_new(row, "started",
                         json_sprintf("%.19s", json_get_str(attempt, "started_at", "")));
-    json_object_set_new(row, "end", json_string(end));
+    json_set_str(row, "end", end);
     if (json_is_number(lost))
         json_object_set_new(
             row, "lost",

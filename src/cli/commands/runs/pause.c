@@ -1,6 +1,4 @@
 /* reitos runs pause: sends the request, and waits until the run has stopped. */
-#include <string.h>
-
 #include "base/alloc.h"
 #include "base/messages.h"
 #include "cli/commands/runs/runs.h"

@@ -4,8 +4,6 @@
  * then opens the store: a reader sees no chunk that was written after it has opened. A mirror or a
  * shim that fails leaves its part of the table empty, and is waited for only once.
  */
-#include <string.h>
-
 #include "base/alloc.h"
 #include "base/files/disk_reserve.h"
 #include "base/io/loop.h"

@@ -118,10 +118,9 @@ static json_t *format_run(const json_t *run)
     const json_t *protection = json_object_get(run, "protection");
     const char *verdict = json_get_str(protection, "way", json_get_str(protection, "state", ""));
     json_object_set_new(row, "id", json_sprintf("%.8s", json_get_str(run, "id", "")));
-    json_object_set_new(row, "verdict",
-                        json_string(json_get_bool(run, "damaged", 0) ? "damaged" : verdict));
+    json_set_str(row, "verdict", json_get_bool(run, "damaged", 0) ? "damaged" : verdict);
     json_object_set_new(row, "continued", format_verification(run));
-    json_object_set_new(row, "state", json_string(format_state(run)));
+    json_set_str(row, "state", format_state(run));
     if (!json_get_bool(run, "only_in_mirror", 0))
         json_object_set_new(row, "saved", format_age(run, "saved_at"));
     json_object_set_new(row, "mirrored", format_age(run, "mirrored_at"));
@@ -138,7 +137,7 @@ static json_t *format_savepoint(const json_t *savepoint, int64_t current)
     json_object_set_new(row, "time", json_sprintf("%.19s", json_get_str(savepoint, "time", "")));
     json_object_set_new(row, "loss", format_loss(json_object_get(savepoint, "loss")));
     if (json_get_bool(savepoint, "damaged", 0))
-        json_object_set_new(row, "resumable", json_string("damaged"));
+        json_set_str(row, "resumable", "damaged");
     return row;
 }
 
@@ -148,7 +147,7 @@ static void shorten(json_t *rows, const char *field, size_t width)
 {
     json_foreach_item(row, rows) {
         autofree char *text = terminal_text_fit(json_get_str(row, field, ""), width);
-        json_object_set_new(row, field, json_string(text));
+        json_set_str(row, field, text);
     }
 }
 
@@ -309,6 +308,10 @@ void runs_print_details(const json_t *run)
     print_field("Launcher", json_get_str(run, "launcher", NULL));
     print_field("Folder", json_get_str(run, "folder", NULL));
     print_field("Host", json_get_str(run, "host", NULL));
+    const json_t *overhead = json_object_get(run, "overhead");
+    if (json_is_number(overhead))
+        runs_print_line(stdout, "%-*s%.1f%% of its time", INDENT, "Overhead",
+                        100 * json_number_value(overhead));
     print_list("Kept", json_object_get(run, "kept"));
     print_list("Notes", json_object_get(run, "notes"));
     putchar('\n');

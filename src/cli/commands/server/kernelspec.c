@@ -1,5 +1,4 @@
 /* reitos kernelspec: makes REITOS kernels known to every Jupyter client of this machine. */
-#include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -37,10 +37,7 @@ static int stop_remote(const struct cli *c, const char *id, struct err *e)
 static int stop_all(const struct cli *c, const json_t *kernels, struct err *e)
 {
     autofree char *local = cluster_local_node(c);
-    const json_t *k;
-    size_t i;
-    json_array_foreach(kernels, i, k)
-    {
+    json_foreach_item(k, kernels) {
         const char *id = json_get_str(k, "id", ""), *node = json_get_str(k, "node", local);
         int r = local && strcmp(node, local) != 0 ? stop_remote(c, id, e) : stop_one(c, k, e);
         if (r < 0)

@@ -27,35 +27,31 @@ static json_t *row_of(const json_t *model, const char *local_node, int json)
     autofree char *brief = short_time(started);
     json_t *row = json_object();
     if (json)
-        json_object_set_new(row, "id", json_string(id));
+        json_set_str(row, "id", id);
     else
         json_object_set_new(row, "id", json_stringn(id, strnlen(id, 8)));
-    json_object_set_new(row, "name", json_string(json_get_str(model, "name", "")));
-    json_object_set_new(row, "state", json_string(json_get_str(model, "state", "")));
-    json_object_set_new(row, "reason", json_string(json_get_str(model, "reason", "")));
-    json_object_set_new(row, "via", json_string(json_get_str(model, "via", "")));
+    json_set_str(row, "name", json_get_str(model, "name", ""));
+    json_set_str(row, "state", json_get_str(model, "state", ""));
+    json_set_str(row, "reason", json_get_str(model, "reason", ""));
+    json_set_str(row, "via", json_get_str(model, "via", ""));
     /* Scripts signal "pid", so it must never name a process of another host. */
-    json_object_set_new(row, "pid", json_integer(json && is_remote ? 0 : pid));
+    json_set_int(row, "pid", json && is_remote ? 0 : pid);
     if (is_remote)
-        json_object_set_new(row, "remote_pid", json_integer(pid));
+        json_set_int(row, "remote_pid", pid);
     json_object_set_new(row, "memory_mib",
                         pss < 0 ? json_null() : json_real((double)(pss * 10 / 1024) / 10));
-    json_object_set_new(row, "waiting", json_integer(json_get_int(model, "waiting", 0)));
-    json_object_set_new(row, "started", json_string(json ? started : brief));
-    json_object_set_new(row, "path",
-                        json_string(shimc_notebook(json_object_get(model, "annotation"))));
+    json_set_int(row, "waiting", json_get_int(model, "waiting", 0));
+    json_set_str(row, "started", json ? started : brief);
+    json_set_str(row, "path", shimc_notebook(json_object_get(model, "annotation")));
     if (node)
-        json_object_set_new(row, "node", json_string(node));
+        json_set_str(row, "node", node);
     return row;
 }
 
 /* With the fields of row_of(). Their processes may be on other hosts, so "pid" is 0. */
 static void add_other_users(json_t *rows, const json_t *others)
 {
-    size_t i;
-    json_t *other;
-    json_array_foreach(others, i, other)
-    {
+    json_foreach_item(other, others) {
         char started[SYS_TIME_MAX] = "";
         if (json_get_int(other, "started", 0))
             sys_time_iso(json_get_int(other, "started", 0) * 1000000, started);
@@ -87,10 +83,7 @@ static int run_ps(struct cli *c, struct err *e)
     if (r < 0)
         return r;
     autojson json_t *rows = json_array();
-    json_t *model;
-    size_t i;
-    json_array_foreach(kernels, i, model)
-    {
+    json_foreach_item(model, kernels) {
         json_array_append_new(rows, row_of(model, node, c->json));
     }
     autojson json_t *others = admin_list_other_users(c);

@@ -1,6 +1,5 @@
 /* reitos up: the daemon, in the foreground. */
 #include <errno.h>
-#include <string.h>
 #include <unistd.h>
 
 #include "base/alloc.h"

@@ -13,7 +13,7 @@
 bool bucket_url_has_scheme(const char *text)
 {
     size_t len = strspn(text, ALPHANUMERIC);
-    return len > 0 && !strncmp(text + len, "://", 3);
+    return len > 0 && text_starts_with(text + len, "://");
 }
 
 bool bucket_url_is_mistyped(const char *text)

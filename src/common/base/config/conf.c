@@ -70,7 +70,7 @@ static int parse_bool(const char *value)
 
 static int is_path(const struct option *o)
 {
-    return !strncmp(o->meta, "FILE", 4) || !strcmp(o->meta, "DIR");
+    return text_starts_with(o->meta, "FILE") || !strcmp(o->meta, "DIR");
 }
 
 /* "~/" is the home folder: no shell expands it in a file, nor after "--name=". */
@@ -78,7 +78,7 @@ static void set_str(struct conf *c, const struct option *o, const char *value)
 {
     char **slot = (char **)(void *)((char *)c + o->offset);
     const char *home = sys.env("HOME");
-    char *copy = is_path(o) && !strncmp(value, "~/", 2) && home && *home
+    char *copy = is_path(o) && text_starts_with(value, "~/") && home && *home
                      ? xasprintf("%s%s", home, value + 1)
                      : xstrdup(value);
     free(*slot);
@@ -359,7 +359,7 @@ struct flag {
 
 static int unknown_flag(const char *arg, struct err *e)
 {
-    int dashes = strncmp(arg, "--", 2) ? 1 : 2;
+    int dashes = text_starts_with(arg, "--") ? 2 : 1;
     autofree char *word = xstrndup(arg + dashes, strcspn(arg + dashes, "="));
     return unknown("", dashes == 2 ? "--" : "-", word, e);
 }
@@ -385,9 +385,10 @@ static int take_flag(int argc, char **argv, int i, struct flag *ret, struct err 
 {
     const char *name = argv[i] + 2, *eq = strchr(name, '=');
     size_t len = eq ? (size_t)(eq - name) : strlen(name);
-    const struct option *o = strncmp(argv[i], "--", 2) ? NULL : find(name, len);
+    const struct option *o = text_starts_with(argv[i], "--") ? find(name, len) : NULL;
     if (!o)
-        return strncmp(argv[i], "--no-", 5) ? unknown_flag(argv[i], e) : take_no(name + 3, ret, e);
+        return text_starts_with(argv[i], "--no-") ? take_no(name + 3, ret, e)
+                                                  : unknown_flag(argv[i], e);
     if (eq)
         *ret = (struct flag){o, eq + 1, 1};
     else if (o->type == TYPE_BOOL)

@@ -37,7 +37,7 @@ static bool continues_limit(const char *text)
 static bool path_exists(const char *text, size_t len)
 {
     autofree char *path = trimmed_copy(text, len);
-    const char *home = strncmp(path, "~/", 2) ? NULL : sys.env("HOME");
+    const char *home = text_starts_with(path, "~/") ? sys.env("HOME") : NULL;
     autofree char *expanded = home ? xasprintf("%s%s", home, path + 1) : xstrdup(path);
     return access(expanded, F_OK) == 0;
 }

@@ -63,12 +63,9 @@ static void remove_abandoned(const char *data)
     autofree char *parent = xasprintf("%s/jobs", data);
     autojson json_t *paths = private_shim_list(data);
     struct fs_root root;
-    const json_t *item;
-    size_t i;
     if (fs_root_open(parent, &root, NULL) < 0)
         return; /* creating the new folder reports it */
-    json_array_foreach(paths, i, item)
-    {
+    json_foreach_item(item, paths) {
         const char *path = json_string_value(item);
         struct err e = {0};
         if (is_abandoned(path) && fs_remove_tree(&root, basename(path), &e) < 0 &&

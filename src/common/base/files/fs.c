@@ -48,7 +48,7 @@ int fs_root_allow_links(struct fs_root *r, const char *folders, struct err *e)
         if (!entry.len)
             continue;
         autofree char *name = xstrndup(entry.data, entry.len);
-        const char *home = strncmp(name, "~/", 2) ? NULL : sys.env("HOME");
+        const char *home = text_starts_with(name, "~/") ? sys.env("HOME") : NULL;
         autofree char *path = home ? xasprintf("%s%s", home, name + 1) : xstrdup(name);
         r->link_targets = xrealloc(r->link_targets, (r->link_target_count + 1) * sizeof *r);
         int rc = fs_root_open(path, &r->link_targets[r->link_target_count], e);

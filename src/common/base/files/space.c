@@ -64,6 +64,7 @@ struct allowance space_allowance(const struct space *s, int64_t setting)
     struct allowance a = {.budget = (uint64_t)setting};
     if (!setting || (setting == SPACE_AUTO && !s->capacity))
         return (struct allowance){.budget = SPACE_UNLIMITED,
+                                  .whole_budget = SPACE_UNLIMITED,
                                   .ceiling = SPACE_UNLIMITED,
                                   .small = SMALL_BYTES,
                                   .cache_budget = SPACE_UNLIMITED,
@@ -72,6 +73,7 @@ struct allowance space_allowance(const struct space *s, int64_t setting)
     /* Without the floor, a program that fills the volume for a moment would erase all state. */
     if (setting == SPACE_AUTO)
         a.budget = space_max(available / 2, space_min(s->capacity / FLOOR_SHARE, FLOOR_BYTES));
+    a.whole_budget = a.budget;
     a.ceiling = a.budget + a.budget / 2;
     a.small = space_min(a.budget / SMALL_SHARE, SMALL_BYTES);
     if (setting == SPACE_AUTO)
@@ -81,6 +83,5 @@ struct allowance space_allowance(const struct space *s, int64_t setting)
     a.budget -= space_min(s->caches, a.cache_budget);
     a.undo_budget = a.budget / UNDO_SHARE;
     a.budget -= space_min(s->undo, a.undo_budget);
-    a.ceiling -= space_min(s->caches, a.ceiling / CACHE_SHARE);
     return a;
 }

@@ -22,7 +22,10 @@ struct allowance {
     uint64_t ceiling; /* writes stop here; a new state must fit beside the one that it replaces */
     uint64_t small;   /* a write of up to this size may exceed the ceiling */
     uint64_t margin;  /* writes also stop at this much free space, since other files grow too */
-    /* For all caches together. What they use of it is not in `budget` and `ceiling`. */
+    /* With the shares of caches and undo logs, which must displace no latest state. */
+    uint64_t whole_budget;
+    /* For all caches together. What they use of it is not in `budget`, but it stays in `ceiling`.
+     */
     uint64_t cache_budget, cache_ceiling;
     /* For all undo logs together. What they use of it is not in `budget`, but it stays in
      * `ceiling`: a log must not keep out the savepoint that would replace it. */

@@ -1,7 +1,6 @@
 #include "base/formats/json.h"
 
 #include <errno.h>
-#include <string.h>
 
 #include "base/alloc.h"
 #include "base/formats/json_repair.h"
@@ -120,4 +119,19 @@ int json_get_bool(const json_t *o, const char *key, int def)
 {
     const json_t *v = json_object_get(o, key);
     return json_is_boolean(v) ? json_is_true(v) : def;
+}
+
+int json_set_str(json_t *o, const char *key, const char *value)
+{
+    return json_object_set_new(o, key, json_string(value));
+}
+
+int json_set_int(json_t *o, const char *key, int64_t value)
+{
+    return json_object_set_new(o, key, json_integer(value));
+}
+
+int json_set_bool(json_t *o, const char *key, bool value)
+{
+    return json_object_set_new(o, key, json_boolean(value));
 }

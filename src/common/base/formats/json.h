@@ -5,6 +5,7 @@
 #define REITOS_BASE_JSON_H
 
 #include <jansson.h>
+#include <stdbool.h>
 
 #include "base/buf.h"
 #include "base/err.h"
@@ -32,6 +33,12 @@ char *json_text(const json_t *v); /* compact heap string */
 const char *json_get_str(const json_t *o, const char *key, const char *def);
 int64_t json_get_int(const json_t *o, const char *key, int64_t def);
 int json_get_bool(const json_t *o, const char *key, int def);
+
+/* Set a member of `o`, and return 0. A string is copied. They return -1 and change nothing if `o`
+ * is no object, or if the key or the string is NULL or not UTF-8. */
+int json_set_str(json_t *o, const char *key, const char *value);
+int json_set_int(json_t *o, const char *key, int64_t value);
+int json_set_bool(json_t *o, const char *key, bool value);
 
 /* Declares `json_t *item`, borrowed, and points it at each element of `array` in turn. Anything
  * but an array has no elements. The outer loop runs once: it only declares the index. */

@@ -133,7 +133,7 @@ static bool is_comment(const struct table_cursor *c, const struct table_row *row
     const char *first = table_row_field(row, 0);
     if (*raw == '#')
         return row->count == 1 || (c->end - raw > 1 && raw[1] == ' ');
-    return row->count == 1 && !strncmp(first, "```", 3);
+    return row->count == 1 && text_starts_with(first, "```");
 }
 
 int table_row_read(struct table_cursor *cursor, struct table_row *row, const char **why)

@@ -1,13 +1,13 @@
 #include <errno.h>
 #include <netdb.h>
 #include <netinet/in.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/io/listener.h"
 
 #define BACKLOG 512
@@ -120,7 +120,7 @@ static int open_tcp(const char *spec, struct listener *ret, struct err *e)
 int listener_open(const char *spec, struct listener *ret, struct err *e)
 {
     *ret = (struct listener){.fd = -1};
-    if (strncmp(spec, "unix:", 5) == 0)
+    if (text_starts_with(spec, "unix:"))
         return open_unix(spec + 5, ret, e);
     return open_tcp(spec, ret, e);
 }

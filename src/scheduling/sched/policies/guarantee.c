@@ -73,9 +73,7 @@ static uint64_t held_up_to(struct sched *s, const struct cell *c)
     uint32_t user = kernel_of(s, c)->user;
     uint64_t held = users_use(&s->users, user).devices;
     for (uint32_t i = 0; i < s->nodes.n && held > thousandths(c); i++) {
-        list_foreach(it, &node_at(s, i)->cells)
-        {
-            const struct cell *other = container_of(it, struct cell, on_node);
+        list_foreach_entry(const struct cell, other, &node_at(s, i)->cells, on_node) {
             if (kernel_of(s, other)->user != user)
                 continue;
             if (cell_is_leaving(other) || is_newer(other, c))

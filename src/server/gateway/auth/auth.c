@@ -10,6 +10,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -216,8 +217,8 @@ void auth_no_xsrf(struct http_req *r)
 static int is_api(const struct http_req *r)
 {
     const char *path = http_path(r);
-    return !strncmp(path, "api/", 4) || !strcmp(path, "api") || !strncmp(path, "lab/api/", 8) ||
-           !strncmp(path, "reitos/api/", 11);
+    return text_starts_with(path, "api/") || !strcmp(path, "api") ||
+           text_starts_with(path, "lab/api/") || text_starts_with(path, "reitos/api/");
 }
 
 static int is_websocket(const struct http_req *r)
@@ -313,7 +314,8 @@ static void preflight(struct auth *a, struct http_req *r)
 static int fetch_site_ok(const struct http_req *r)
 {
     const char *path = http_path(r);
-    if (strncmp(path, "files/", 6) && strncmp(path, "view/", 5) && strncmp(path, "proxy/", 6))
+    if (!text_starts_with(path, "files/") && !text_starts_with(path, "view/") &&
+        !text_starts_with(path, "proxy/"))
         return 1;
     const char *site = http_header(r, "sec-fetch-site");
     if (!site || !strcmp(site, "same-origin") || !strcmp(site, "none"))
@@ -419,7 +421,7 @@ static int requires_xsrf(const struct auth *a, const struct http_req *r, unsigne
         return 0;
     /* Installed assets hold no user data, and browsers load fonts and modules in cors mode. */
     const char *path = http_path(r);
-    if (!strncmp(path, "lab/extensions/", 15) || !strncmp(path, "lab/api/themes/", 15))
+    if (text_starts_with(path, "lab/extensions/") || text_starts_with(path, "lab/api/themes/"))
         return 0;
     return strcmp(mode, "no-cors") != 0 || !site || strcmp(site, "same-origin") != 0;
 }

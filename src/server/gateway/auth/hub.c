@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -464,7 +465,7 @@ void hub_login(struct hub *h, struct http_req *r)
     sys_random_hex(s.nonce, sizeof s.nonce / 2);
     s.nonce[0] = "0123456789abcdef"[h->logins++ % 16];
     autofree char *name = state_cookie_name(h, s.nonce);
-    int fits = strlen(next) < sizeof s.user && strncmp(next, login, strlen(login));
+    int fits = strlen(next) < sizeof s.user && !text_starts_with(next, login);
     snprintf(s.user, sizeof s.user, "%s", fits ? next : base);
     autofree char *value = cookie_make(&h->auth->key, name, &s);
     cookie_policy_set(&h->auth->cookies, r, COOKIE_OAUTH_STATE, base, name, value);
@@ -558,11 +559,11 @@ void hub_headers(const struct hub *h, struct http_req *r)
 void hub_page_config(const struct hub *h, json_t *config)
 {
     autofree char *prefix = xasprintf("%shub/", h->env.base_url);
-    json_object_set_new(config, "hubPrefix", json_string(prefix));
-    json_object_set_new(config, "hubHost", json_string(h->env.host));
-    json_object_set_new(config, "hubUser", json_string(h->env.user));
-    json_object_set_new(config, "hubServerUser", json_string(h->env.user));
-    json_object_set_new(config, "hubServerName", json_string(h->env.server_name));
+    json_set_str(config, "hubPrefix", prefix);
+    json_set_str(config, "hubHost", h->env.host);
+    json_set_str(config, "hubUser", h->env.user);
+    json_set_str(config, "hubServerUser", h->env.user);
+    json_set_str(config, "hubServerName", h->env.server_name);
     json_object_set_new(config, "shareUrl", json_sprintf("%suser-redirect", prefix));
-    json_object_set_new(config, "token", json_string(""));
+    json_set_str(config, "token", "");
 }

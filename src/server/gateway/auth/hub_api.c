@@ -93,12 +93,9 @@ static int scope_covers(const json_t *has, const json_t *wanted)
 
 int hub_scopes_ok(const json_t *user, const json_t *scopes)
 {
-    const json_t *has = json_object_get(user, "scopes"), *a, *b;
-    size_t i, k;
-    json_array_foreach((json_t *)has, i, a)
-    {
-        json_array_foreach((json_t *)scopes, k, b)
-        {
+    const json_t *has = json_object_get(user, "scopes");
+    json_foreach_item(a, (json_t *)has) {
+        json_foreach_item(b, (json_t *)scopes) {
             if (scope_covers(a, b))
                 return 1;
         }

@@ -163,5 +163,5 @@ const struct route auth_routes[] = {
     {METHOD(POST), "login", login_post, NULL, ROUTE_PUBLIC},
     {METHOD(GET), "logout", logout_get, NULL, ROUTE_PUBLIC},
     {METHOD(GET), "oauth_callback", oauth_callback, NULL, ROUTE_PUBLIC},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

@@ -224,7 +224,7 @@ static int put_save(struct contents_job *j, json_t *model, struct err *e)
     if (json_is_null(type))
         json_object_del(model, "type");
     else if (type && known_type(json_string_value(type)))
-        json_object_set_new(model, "type", json_string(known_type(json_string_value(type))));
+        json_set_str(model, "type", known_type(json_string_value(type)));
     if (!is_file(j->env, j->path)) {
         contents_defaults(j->path, model);
         j->status = 201;
@@ -491,5 +491,5 @@ const struct route contents_routes[] = {
     {METHOD(PUT), "api/contents/*", handle, NULL, ROUTE_BODY_MAX(JSON_TEXT_MAX)},
     {CONTENTS_METHODS, "api/contents/*", handle, NULL, ROUTE_BODY_MAX(SMALL_BODY_MAX)},
     {CONTENTS_METHODS, "api/notebooks/*", redirect, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

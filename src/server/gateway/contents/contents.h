@@ -25,8 +25,6 @@ int cpath_hidden(const char *path); /* some part begins with a dot */
 const char *cpath_name(const char *path);
 char *cpath_parent(const char *path);                /* heap */
 char *cpath_join(const char *dir, const char *name); /* heap */
-char *cpath_increment(const struct cenv *env, const char *dir, const char *name,
-                      const char *insert); /* a name that is free in dir; heap */
 
 /* Models (contents_model.c). `reason` is Jupyter's machine-readable word for some errors, or NULL;
  * it points to static text. */

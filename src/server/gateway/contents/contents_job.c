@@ -121,7 +121,7 @@ static void emit(const struct contents_job *j)
     const char *path = json_get_str(j->reply, "path", j->path);
     json_t *data = json_pack("{s:s, s:s}", "action", j->action, "path", path);
     if (j->other)
-        json_object_set_new(data, "source_path", json_string(j->other));
+        json_set_str(data, "source_path", j->other);
     events_emit(j->gw, "https://events.jupyter.org/jupyter_server/contents_service/v1", "1", data);
 }
 

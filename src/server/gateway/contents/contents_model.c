@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "gateway/contents/contents.h"
 #include "gateway/notebooks/trust.h"
@@ -80,7 +81,7 @@ static json_t *entry_model(const struct cenv *env, const char *dir, int dirfd, c
 {
     if (strcmp(name, ".") == 0 || strcmp(name, "..") == 0 || hide_name(name))
         return NULL;
-    if (name[0] == '.' && (!env->hidden || strncmp(name, ".reitos-", 8) == 0))
+    if (name[0] == '.' && (!env->hidden || text_starts_with(name, ".reitos-")))
         return NULL; /* also our own temporary files */
     struct stat st;
     if (fstatat(dirfd, name, &st, AT_SYMLINK_NOFOLLOW) < 0)
@@ -112,7 +113,7 @@ static int list_dir(const struct cenv *env, const char *path, json_t *model, str
     }
     closedir(d);
     json_object_set_new(model, "content", list);
-    json_object_set_new(model, "format", json_string("json"));
+    json_set_str(model, "format", "json");
     return 0;
 }
 
@@ -137,14 +138,13 @@ static int set_text(json_t *model, const char *path, const struct buf *b, const 
         if (rc < 0)
             return err_set(e, rc, "%s: %s", path, err_text(rc));
         json_object_set_new(model, "content", json_stringn_nocheck(buf_str(&b64), b64.len));
-        json_object_set_new(model, "format", json_string("base64"));
+        json_set_str(model, "format", "base64");
     } else {
         json_object_set_new(model, "content", text);
-        json_object_set_new(model, "format", json_string("text"));
+        json_set_str(model, "format", "text");
     }
     if (json_is_null(json_object_get(model, "mimetype")))
-        json_object_set_new(model, "mimetype",
-                            json_string(text ? "text/plain" : "application/octet-stream"));
+        json_set_str(model, "mimetype", text ? "text/plain" : "application/octet-stream");
     return 0;
 }
 
@@ -167,7 +167,7 @@ static int set_notebook(const struct cenv *env, json_t *model, const char *path,
     nb_join_lines(nb);
     notebook_mark(nb, trust_has(env->trust, hash));
     json_object_set_new(model, "content", nb);
-    json_object_set_new(model, "format", json_string("json"));
+    json_set_str(model, "format", "json");
     return 0;
 }
 
@@ -190,8 +190,8 @@ static int set_content(const struct cenv *env, int fd, json_t *model, const char
     if (g->hash) {
         struct pin pin;
         int pinned = pins_get(env->pins, path, &st, &pin);
-        json_object_set_new(model, "hash", json_string(pinned ? pin.visible_hash : hash));
-        json_object_set_new(model, "hash_algorithm", json_string("sha256"));
+        json_set_str(model, "hash", pinned ? pin.visible_hash : hash);
+        json_set_str(model, "hash_algorithm", "sha256");
     }
     if (!g->content)
         return 0;

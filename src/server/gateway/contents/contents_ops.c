@@ -8,6 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/files/fs_preserve.h"
+#include "base/formats/text.h"
 #include "gateway/contents/contents.h"
 #include "gateway/notebooks/trust.h"
 #include "wire/nb.h"
@@ -38,7 +39,9 @@ static const char *suffix(const char *name)
     return first ? first : name + strlen(name);
 }
 
-char *cpath_increment(const struct cenv *env, const char *dir, const char *name, const char *insert)
+/* Returns a name that is free in `dir`, as a heap string. */
+static char *cpath_increment(const struct cenv *env, const char *dir, const char *name,
+                             const char *insert)
 {
     const char *end = suffix(name);
     for (int i = 0; i < NAMES_MAX; i++) {
@@ -137,7 +140,7 @@ static char *without_copy(const char *name)
 {
     struct buf b = BUF_INIT(1 << 16);
     for (const char *p = name; *p;) {
-        if (strncmp(p, "-Copy", 5) == 0) {
+        if (text_starts_with(p, "-Copy")) {
             const char *q = p + 5;
             while (isdigit((unsigned char)*q))
                 q++;

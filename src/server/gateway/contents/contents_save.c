@@ -25,17 +25,17 @@ void contents_defaults(const char *path, json_t *model)
     size_t n = strlen(path);
     int notebook = n >= 6 && strcmp(path + n - 6, ".ipynb") == 0;
     if (!json_object_get(model, "type"))
-        json_object_set_new(model, "type", json_string(notebook ? "notebook" : "file"));
+        json_set_str(model, "type", notebook ? "notebook" : "file");
     const char *type = json_get_str(model, "type", "");
     if (json_object_get(model, "content") || strcmp(type, "directory") == 0)
         return;
     if (strcmp(type, "notebook") == 0) {
         json_object_set_new(model, "content", nb_new());
-        json_object_set_new(model, "format", json_string("json"));
+        json_set_str(model, "format", "json");
     } else {
-        json_object_set_new(model, "content", json_string(""));
-        json_object_set_new(model, "type", json_string("file"));
-        json_object_set_new(model, "format", json_string("text"));
+        json_set_str(model, "content", "");
+        json_set_str(model, "type", "file");
+        json_set_str(model, "format", "text");
     }
 }
 
@@ -219,8 +219,8 @@ int contents_save(const struct cenv *env, const char *path, json_t *model, struc
     if (rc < 0)
         return rc;
     if (s.hash[0]) {
-        json_object_set_new(m, "hash", json_string(s.hash));
-        json_object_set_new(m, "hash_algorithm", json_string("sha256"));
+        json_set_str(m, "hash", s.hash);
+        json_set_str(m, "hash_algorithm", "sha256");
     }
     if (s.invalid.code)
         json_object_set_new(m, "message",

@@ -139,5 +139,5 @@ static void get_file(struct gw *gw, struct http_req *r, const char *const *p)
 
 const struct route files_routes[] = {
     {METHOD(GET), "files/*", get_file, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

@@ -380,5 +380,5 @@ static void list_formats(struct gw *gw, struct http_req *r, const char *const *p
 const struct route nbconvert_routes[] = {
     {METHOD(GET), "api/nbconvert", list_formats, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "nbconvert/{}/*", convert, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

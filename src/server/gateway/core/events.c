@@ -55,7 +55,7 @@ void events_emit(struct gw *gw, const char *schema_id, const char *version, json
 {
     (void)version; /* subscribers get the schema's id, which ends in it */
     if (json_is_object(data)) {
-        json_object_set_new(data, "schema_id", json_string(schema_id));
+        json_set_str(data, "schema_id", schema_id);
         autofree char *text = json_text(data);
         list_foreach_entry(struct subscriber, s, &gw->events->subscribers, link) {
             if (ws_pending(s->ws) > PENDING_MAX)
@@ -151,5 +151,5 @@ static void post(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route events_routes[] = {
     {METHOD(POST), "api/events", post, NULL, 0},
     {METHOD(GET), "api/events/subscribe", NULL, subscribe, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

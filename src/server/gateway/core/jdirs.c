@@ -81,7 +81,8 @@ char **jdirs_data(const char *prefix)
     return list;
 }
 
-char **jdirs_config(const char *prefix)
+/* $JUPYTER_CONFIG_PATH, ~/.jupyter, prefix/etc, ... */
+static char **jdirs_config(const char *prefix)
 {
     char **list = xcalloc(DIRS_MAX + 1, sizeof *list);
     size_t n = 0;

@@ -8,8 +8,7 @@
 
 #include "base/formats/json.h"
 
-char **jdirs_data(const char *prefix);   /* $JUPYTER_PATH, user's, prefix/share/jupyter, ... */
-char **jdirs_config(const char *prefix); /* $JUPYTER_CONFIG_PATH, ~/.jupyter, prefix/etc, ... */
+char **jdirs_data(const char *prefix); /* $JUPYTER_PATH, user's, prefix/share/jupyter, ... */
 void jdirs_free(char **list);
 char *jdirs_user_config(void); /* $JUPYTER_CONFIG_DIR or ~/.jupyter; heap */
 

@@ -47,7 +47,7 @@ static char **make_env(const json_t *overrides)
         n++;
     char **env = xcalloc(n + json_object_size(overrides) + 3, sizeof *env);
     for (size_t i = 0; i < n; i++)
-        if (strncmp(environ[i], "TERM=", 5) && !is_secret(environ[i]) &&
+        if (!text_starts_with(environ[i], "TERM=") && !is_secret(environ[i]) &&
             !is_overridden(environ[i], overrides))
             env[o++] = environ[i];
     env[o] = (char *)"TERM=xterm-256color";

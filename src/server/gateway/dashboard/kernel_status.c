@@ -31,20 +31,16 @@ static void on_devices(void *arg, const struct err *e, json_t *devices)
 {
     struct status_call *call = arg;
     if (e || json_get_bool(devices, "unavailable", 0)) {
-        json_object_set_new(call->reply, "devices_error",
-                            json_string(e ? e->msg : json_get_str(devices, "fault", "")));
+        json_set_str(call->reply, "devices_error", e ? e->msg : json_get_str(devices, "fault", ""));
         finish_call(call);
         return;
     }
-    json_t *leases = json_array(), *lease, *tenant;
-    size_t i;
-    json_array_foreach(json_object_get(devices, "loans"), i, lease)
-    {
+    json_t *leases = json_array();
+    json_foreach_item(lease, json_object_get(devices, "loans")) {
         if (!strcmp(json_get_str(lease, "kernel", ""), call->kernel_id))
             json_array_append(leases, lease);
     }
-    json_array_foreach(json_object_get(devices, "tenants"), i, tenant)
-    {
+    json_foreach_item(tenant, json_object_get(devices, "tenants")) {
         if (!strcmp(json_get_str(tenant, "kernel", ""), call->kernel_id))
             json_object_set(call->reply, "tenant", tenant);
     }
@@ -81,7 +77,7 @@ static void on_lineage(void *arg, const struct err *e, const json_t *record)
     if (json_get_int(run, "version", 0))
         json_object_set_new(call->reply, "restorable", last_run_describe(run));
     if (e && e->code == ERR_NOT_FOUND)
-        json_object_set_new(call->reply, "empty_history", json_true());
+        json_set_bool(call->reply, "empty_history", true);
     query_devices(call);
 }
 

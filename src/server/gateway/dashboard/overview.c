@@ -29,7 +29,7 @@ static void on_host_reply(void *arg, const struct err *e, json_t *devices)
 {
     autofree struct host_query *query = arg;
     if (e)
-        json_object_set_new(query->entry, "error", json_string(e->msg));
+        json_set_str(query->entry, "error", e->msg);
     else
         json_object_update_missing(query->entry, devices);
     json_object_del(query->entry, "re");

@@ -1,6 +1,4 @@
 /* Serves the dashboard's files, which scripts/web.sh builds. */
-#include <string.h>
-
 #include "base/alloc.h"
 #include "base/config/installed.h"
 #include "gateway/dashboard/dashboard.h"
@@ -58,5 +56,5 @@ const struct route dashboard_routes[] = {
     {METHOD(GET), "reitos/api/admin/{}", dashboard_get_admin, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/admin", dashboard_post_admin, NULL, 0},
     {METHOD(DELETE), "reitos/api/kernels/{}", stop_kernel, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

@@ -97,13 +97,10 @@ static void step_failed(struct cells *c, const struct err *e)
 static void on_sum(void *arg, const struct err *e, json_t *answer, const struct stateask_image *i)
 {
     struct cells *c = arg;
-    json_t *v;
-    size_t k;
     (void)i;
     c->count = 0;
     c->seconds = 0;
-    json_array_foreach(json_object_get(e ? NULL : answer, "versions"), k, v)
-    {
+    json_foreach_item(v, json_object_get(e ? NULL : answer, "versions")) {
         if (strcmp(json_get_str(v, "restore", ""), "replay") != 0)
             break;
         if (replay_omits(json_get_str(json_object_get(v, "cell"), "error", NULL)))
@@ -209,9 +206,9 @@ static json_t *record_of(const struct cells *c)
     sys_time_iso(r->began_us, started);
     json_t *cell = json_pack("{s:s,s:s}", "source", r->source, "status", r->status);
     if (r->count > 0)
-        json_object_set_new(cell, "execution_count", json_integer((json_int_t)r->count));
+        json_set_int(cell, "execution_count", (json_int_t)r->count);
     if (r->error)
-        json_object_set_new(cell, "error", json_string(r->error));
+        json_set_str(cell, "error", r->error);
     return json_pack("{s:s,s:s,s:f,s:o,s:s,s:s}", "kind", "cell", "started", started, "seconds",
                      (double)(r->ended_us - r->began_us) / 1e6, "cell", cell, "restore", "replay",
                      "kernel", c->spec);

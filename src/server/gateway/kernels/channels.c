@@ -412,5 +412,5 @@ static int upgrade(struct gw *gw, struct http_req *r, const char *const *p,
 
 const struct route channels_routes[] = {
     {0, "api/kernels/{}/channels", NULL, upgrade, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

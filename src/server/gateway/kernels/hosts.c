@@ -206,7 +206,7 @@ void kernel_cancel_move(struct kernel *k, bool contested, const char *cell_stays
     k->leaving = 0;
     if (contested) {
         k->epoch = sys.wall_us();
-        json_object_set_new(stay, "epoch", json_integer(k->epoch));
+        json_set_int(stay, "epoch", k->epoch);
         list_foreach_entry(struct sent, s, &k->unbegun, link) {
             s->again |= s->returned; /* other gateways resend these to the target */
         }
@@ -267,17 +267,15 @@ static void stop_here(struct kernel *k)
 static void on_list(void *arg, const struct err *e, json_t *reply)
 {
     struct host *h = arg;
-    size_t i;
-    json_t *model;
     h->asked = 0;
     if (e || !h->gw->cluster)
         return;
-    json_array_foreach(json_object_get(reply, "kernels"), i, model)
+    json_foreach_item(model, json_object_get(reply, "kernels"))
         kernels_shim_ops.changed(h, json_get_str(model, "id", ""), model);
     list_foreach_entry(struct kernel, k, kernels_list(h->gw), link) {
         int listed = 0;
-        json_array_foreach(json_object_get(reply, "kernels"), i, model) listed |=
-            !strcmp(json_get_str(model, "id", ""), k->id);
+        json_foreach_item(model, json_object_get(reply, "kernels"))
+            listed |= !strcmp(json_get_str(model, "id", ""), k->id);
         if (k->host != h || k->confirm || k->lost_us || listed)
             continue;
         log_warn("kernel not found on its assigned node", "kernel", k->id, "node", h->name, NULL);

@@ -87,7 +87,7 @@ json_t *kernel_rest_model(const struct kernel *k)
                           json_get_str(k->model, "name", ""), "last_activity", k->last_activity,
                           "execution_state", kernel_state(k), "connections", (int)k->nclients);
     if (*reason)
-        json_object_set_new(m, "reason", json_string(reason));
+        json_set_str(m, "reason", reason);
     return m;
 }
 
@@ -108,10 +108,7 @@ static void touch(struct kernel *k)
 /* The notebook that outputs belong to: the first session of that type. */
 static const char *notebook_path(json_t *sessions)
 {
-    size_t i;
-    json_t *s;
-    json_array_foreach(sessions, i, s)
-    {
+    json_foreach_item(s, sessions) {
         if (!strcmp(json_get_str(s, "type", ""), "notebook"))
             return json_get_str(s, "path", NULL);
     }
@@ -365,9 +362,7 @@ void kernels_forget(struct kernel *k, const char *why)
 
 void kernels_lost(struct host *h)
 {
-    list_foreach(it, &h->gw->kernels->all)
-    {
-        struct kernel *k = container_of(it, struct kernel, link);
+    list_foreach_entry(struct kernel, k, &h->gw->kernels->all, link) {
         if (k->host == h && !k->lost_us) /* until `h` tells of it again, or another node */
             k->lost_us = sys.mono_us();
     }
@@ -539,7 +534,7 @@ static void started(void *arg, const struct err *e, json_t *reply)
 
 static void count(json_t *owners, const char *user)
 {
-    json_object_set_new(owners, user, json_integer(json_get_int(owners, user, 0) + 1));
+    json_set_int(owners, user, json_get_int(owners, user, 0) + 1);
 }
 
 /* How many kernels each user has, at all nodes, or is about to have. */
@@ -549,9 +544,7 @@ static json_t *owners_of(const struct gw *gw)
     list_foreach_entry(const struct kernel, k, &gw->kernels->all, link)
         if (strcmp(kernel_state(k), "dead") != 0)
             count(owners, json_get_str(k->model, "user", ""));
-    list_foreach(it, &gw->kernels->starting)
-    {
-        const struct start_call *c = container_of(it, struct start_call, link);
+    list_foreach_entry(const struct start_call, c, &gw->kernels->starting, link) {
         if (!kernels_find(gw, c->id)) /* else the shim has told of it, and answers in a moment */
             count(owners, c->user);
     }
@@ -594,7 +587,7 @@ static json_t *start_env(const struct kernel_start *s)
             json_object_set(env, key, value);
     }
     if (s->path)
-        json_object_set_new(env, "JPY_SESSION_NAME", json_string(s->path));
+        json_set_str(env, "JPY_SESSION_NAME", s->path);
     return env;
 }
 
@@ -620,7 +613,7 @@ static void bind_history(struct gw *gw, const struct kernel_start *s, const char
     head_bind(gw->lineages, id, path);
     last_run_track(gw->lineages, id);
     if (s->resume && gw->conf->resume_kernels && gw->statechan)
-        json_object_set_new(req, "resume", json_true());
+        json_set_bool(req, "resume", true);
 }
 
 void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, void *arg)
@@ -648,15 +641,15 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
         return;
     }
     char fresh[SYS_UUID_MAX];
-    json_object_set_new(req, "op", json_string("start"));
+    json_set_str(req, "op", "start");
     if (strcasecmp(name, json_get_str(req, "name", "")) != 0) /* a proxy's kernelspec */
-        json_object_set_new(req, "name", json_string(name));
+        json_set_str(req, "name", name);
     const char *id = s->id ? s->id : sys_uuid(fresh);
     bind_history(gw, s, id, req);
-    json_object_set_new(req, "k", json_string(id));
-    json_object_set_new(req, "user", json_string(s->user));
+    json_set_str(req, "k", id);
+    json_set_str(req, "user", s->user);
     autofree char *cwd = start_cwd(gw, s->path);
-    json_object_set_new(req, "restart", json_true());
+    json_set_bool(req, "restart", true);
     autojson json_t *env = start_env(s);
     json_t *spec_env = json_object_get(req, "env");
     if (spec_env)
@@ -672,7 +665,7 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
                             json_pack("{s:s,s:b,s:b,s:b,s:s*,s:O*}", "node", s->after, "restore",
                                       s->restore, "left", s->left, "job", s->from_job, "need",
                                       s->need, "transfer", s->transfer));
-        json_object_set_new(req, "epoch", json_integer(s->epoch));
+        json_set_int(req, "epoch", s->epoch);
     }
     struct start_call *c = xcalloc(1, sizeof *c);
     *c = (struct start_call){
@@ -843,7 +836,7 @@ void kernels_op(struct gw *gw, struct http_req *r, const char *op, const char *k
     const char *path = notebook_path(kernel_sessions(k));
     if (!strcmp(op, "restart") && path) { /* the notebook may have been moved */
         autofree char *cwd = start_cwd(gw, path);
-        json_object_set_new(call, "cwd", json_string(cwd));
+        json_set_str(call, "cwd", cwd);
         json_object_set_new(call, "env", json_pack("{s:s}", "JPY_SESSION_NAME", path));
     }
     shimc_call(gw->shim, call, START_TIMEOUT_MS, op_done, c);
@@ -871,7 +864,7 @@ const struct route kernels_routes[] = {
     {METHOD(DELETE), "api/kernels/{}", delete_kernel, NULL, 0},
     {METHOD(POST), "api/kernels/{}/interrupt", interrupt_kernel, NULL, 0},
     {METHOD(POST), "api/kernels/{}/restart", restart_kernel, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };
 
 /* ---- culling ---- */

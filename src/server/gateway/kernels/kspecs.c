@@ -1,6 +1,5 @@
 /* api/kernelspecs and the files of kernelspecs. What is installed is looked up for each request,
  * off the loop: a kernelspec that was just installed is there. */
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -58,7 +57,7 @@ static json_t *model(const struct gw *gw, const char *name, const json_t *entry)
         int logo = !strncmp(file, "logo-", 5);
         const char *dot = strrchr(file, '.');
         autofree char *key = xstrndup(file, logo && dot ? (size_t)(dot - file) : strlen(file));
-        json_object_set_new(resources, key, json_string(buf_str(&url)));
+        json_set_str(resources, key, buf_str(&url));
     }
     return json_pack("{s:s,s:O,s:o}", "name", name, "spec", json_object_get(entry, "spec"),
                      "resources", resources);
@@ -172,5 +171,5 @@ const struct route kspecs_routes[] = {
     {METHOD(GET), "api/kernelspecs", get_all, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "api/kernelspecs/{}", get_one, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "kernelspecs/{}/*", get_file, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

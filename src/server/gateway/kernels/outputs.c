@@ -39,7 +39,7 @@ static void on_collected(void *arg)
 {
     struct outputs_call *call = arg;
     if (call->reply) {
-        json_object_set_new(call->reply, "idle", json_boolean(call->idle));
+        json_set_bool(call->reply, "idle", call->idle);
         http_reply_json(call->request, 200, call->reply);
     } else {
         http_reply_err(call->request, &call->err);

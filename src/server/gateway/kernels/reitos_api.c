@@ -1,6 +1,5 @@
 /* /reitos/api: what Jupyter's API has no words for. docs/reference/openapi.yaml describes it. */
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/alloc.h"
 #include "gateway/kernels/kernels.h"
@@ -16,11 +15,11 @@ static void list_models(struct gw *gw, struct http_req *r, const char *const *p)
     list_foreach_entry(const struct kernel, k, kernels_list(gw), link) {
         json_t *m = json_copy(k->model);
         json_object_del(m, "relaunch"); /* its environment may hold secrets */
-        json_object_set_new(m, "head", json_integer((json_int_t)k->head));
-        json_object_set_new(m, "connections", json_integer((json_int_t)k->nclients));
+        json_set_int(m, "head", (json_int_t)k->head);
+        json_set_int(m, "connections", (json_int_t)k->nclients);
         const char *node = k->host->name ? k->host->name : gw->cluster_ops->local_node(gw);
         if (node)
-            json_object_set_new(m, "node", json_string(node));
+            json_set_str(m, "node", node);
         json_t *state = statechan_status(gw->statechan, k->id);
         if (state)
             json_object_set_new(m, "versions", state);
@@ -99,5 +98,5 @@ const struct route reitos_routes[] = {
     {METHOD(GET), "reitos/api/kernels/{}/outputs", outputs_get, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/stats", get_stats, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/devices", get_devices, NULL, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

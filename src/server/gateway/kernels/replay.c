@@ -29,7 +29,7 @@ struct replay *replay_free(struct replay *r)
 
 int replay_omits(const char *error)
 {
-    return error && (!strncmp(error, "KeyboardInterrupt", 17) || !strcmp(error, "abort"));
+    return error && (text_starts_with(error, "KeyboardInterrupt") || !strcmp(error, "abort"));
 }
 
 static int is_running(const struct replay *r)
@@ -44,14 +44,14 @@ static void note(struct replay *r, const struct cellrun *run, int went, uint64_t
     if (!is_running(r) || !text_starts_with(run->msg_id, r->token))
         return;
     if (went) {
-        json_object_set_new(r->progress, "done", json_integer((json_int_t)n));
+        json_set_int(r->progress, "done", (json_int_t)n);
         if (n == of)
-            json_object_set_new(r->progress, "state", json_string("done"));
+            json_set_str(r->progress, "state", "done");
         return;
     }
-    json_object_set_new(r->progress, "state", json_string("failed"));
-    json_object_set_new(r->progress, "error", json_string(run->error ? run->error : run->status));
-    json_object_set_new(r->progress, "source", json_string(run->source));
+    json_set_str(r->progress, "state", "failed");
+    json_set_str(r->progress, "error", run->error ? run->error : run->status);
+    json_set_str(r->progress, "source", run->source);
 }
 
 /* The next number of an id, 0 when there is none. */
@@ -102,14 +102,11 @@ static int plan(const struct kernel *k, const json_t *answer, json_t *cells, str
 {
     const json_t *versions = json_object_get(answer, "versions");
     const char *name = json_get_str(k->model, "name", "");
-    json_t *v;
-    size_t i;
     if (json_object_get(answer, "other_lineage"))
         return err_set(e, ERR_INVALID, "only the notebook's own cells can be replayed");
     if (*json_get_str(answer, "unread", ""))
         return err_set(e, ERR_IO, "cannot read all cells: %s", json_get_str(answer, "unread", ""));
-    json_array_foreach(versions, i, v)
-    {
+    json_foreach_item(v, versions) {
         if (strcmp(json_get_str(v, "restore", ""), "replay") != 0)
             break;
         const char *of = json_get_str(v, "kernel", "");
@@ -242,5 +239,5 @@ static void get_replay(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route replay_routes[] = {
     {METHOD(GET), "reitos/api/kernels/{}/replay", get_replay, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/kernels/{}/replay", post_replay, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

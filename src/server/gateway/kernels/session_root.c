@@ -33,16 +33,14 @@ void session_root_rebase(const struct gw *gw, json_t *model)
     if (json_get_int(annotation, "root_inode", 0) == root_inode(gw) && access(old, F_OK) < 0)
         return; /* the root itself was renamed */
     autofree char *prefix = xasprintf("%s/", without_slash(gw->root.path));
-    json_t *sessions = json_array(), *session;
-    size_t i;
-    json_array_foreach(json_object_get(annotation, "sessions"), i, session)
-    {
+    json_t *sessions = json_array();
+    json_foreach_item(session, json_object_get(annotation, "sessions")) {
         autofree char *file =
             xasprintf("%s/%s", without_slash(old), json_get_str(session, "path", ""));
         if (!text_starts_with(file, prefix))
             continue;
         json_t *moved = json_copy(session);
-        json_object_set_new(moved, "path", json_string(file + strlen(prefix)));
+        json_set_str(moved, "path", file + strlen(prefix));
         json_array_append_new(sessions, moved);
     }
     json_object_set_new(model, "annotation", session_root_annotation(gw, sessions));

@@ -35,10 +35,7 @@ static struct found find_by(const struct gw *gw, const char *key, const char *va
 static struct kernel *kernel_with(const struct gw *gw, const char *id, const struct kernel *except)
 {
     list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
-        size_t i;
-        json_t *s;
-        json_array_foreach(kernel_sessions(k), i, s)
-        {
+        json_foreach_item(s, kernel_sessions(k)) {
             if (k != except && !strcmp(json_get_str(s, "id", ""), id))
                 return k;
         }
@@ -77,9 +74,8 @@ static void list_sessions(struct gw *gw, struct http_req *r, const char *const *
     (void)p;
     json_t *a = json_array();
     list_foreach_entry(struct kernel, k, kernels_list(gw), link) {
-        size_t i;
-        json_t *s;
-        json_array_foreach(kernel_sessions(k), i, s) json_array_append_new(a, model(k, s));
+        json_foreach_item(s, kernel_sessions(k))
+            json_array_append_new(a, model(k, s));
     }
     http_reply_json(r, 200, a);
 }
@@ -123,10 +119,7 @@ static void reply_start_error(struct http_req *r, const struct err *e)
 static void drop_record(struct kernel *k, const char *session_id)
 {
     json_t *rest = json_array();
-    size_t i;
-    json_t *s;
-    json_array_foreach(kernel_sessions(k), i, s)
-    {
+    json_foreach_item(s, kernel_sessions(k)) {
         if (strcmp(json_get_str(s, "id", ""), session_id) != 0)
             json_array_append(rest, s);
     }
@@ -354,7 +347,7 @@ static void patch_session(struct gw *gw, struct http_req *r, const char *const *
     for (size_t i = 0; i < COUNTOF(fields); i++) {
         const char *v = json_get_str(body, fields[i], json_get_str(nb, fields[i], NULL));
         if (v)
-            json_object_set_new(record, fields[i], json_string(v));
+            json_set_str(record, fields[i], v);
     }
     if (check_record(record, &e) < 0) {
         http_reply_err(r, &e);
@@ -401,5 +394,5 @@ const struct route sessions_routes[] = {
     {METHOD(GET), "api/sessions/{}", get_session, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(PATCH), "api/sessions/{}", patch_session, NULL, 0},
     {METHOD(DELETE), "api/sessions/{}", delete_session, NULL, 0},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

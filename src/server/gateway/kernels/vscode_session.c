@@ -27,7 +27,7 @@ void vscode_session_observe(struct kernel *k, struct jmsg *request)
     if (!path || is_named || fs_stat(&gw->root, kernel_notebook(k), &st, NULL) >= 0)
         return;
     json_t *sessions = json_deep_copy(kernel_sessions(k));
-    json_object_set_new(json_array_get(sessions, 0), "file", json_string(path));
+    json_set_str(json_array_get(sessions, 0), "file", path);
     kernel_set_sessions(k, sessions);
     /* A file on another machine cannot be compared with the history, which is then only offered. */
     if (!k->unused || !gw->conf->resume_kernels || !gw->statechan || stat(path, &st) < 0)

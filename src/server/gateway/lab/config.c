@@ -101,5 +101,5 @@ static void config(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route config_routes[] = {
     {METHOD(GET), "api/config/{}", config, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(PUT) | METHOD(PATCH), "api/config/{}", config, NULL, ROUTE_BODY_MAX(SECTION_MAX)},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

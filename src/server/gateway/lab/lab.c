@@ -7,6 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/config/installed.h"
+#include "base/formats/text.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -27,7 +28,7 @@ static void announce(struct lab *l, const char *problems)
         autofree char *line = xstrndup(problems, n);
         if (!json_object_get(l->announced, line))
             log_warn("JupyterLab", "note", line, NULL);
-        json_object_set_new(l->announced, line, json_true());
+        json_set_bool(l->announced, line, true);
         problems += n + (problems[n] == '\n');
     }
 }
@@ -95,12 +96,12 @@ static void set_app(struct lab *l, json_t *c)
                   "buildAvailable", 0, "buildCheck", 0, "devMode", 0, "exposeAppInBrowser", 0,
                   "quitButton", 1, "cacheFiles", 1, "notebookStartsKernel", 1, "copyAbsolutePath",
                   0, "allow_hidden_files", gw->conf->hidden != 0, "store_id", (int)++l->pages));
-    json_object_set_new(c, "delete_to_trash", json_false());
+    json_set_bool(c, "delete_to_trash", false);
     json_object_set_new(c, "news", json_pack("{s:b}", "disabled", 1));
-    json_object_set_new(c, "notebookVersion", json_string("[2, 0, 0, \"\", \"\"]"));
-    json_object_set_new(c, "reitosVersion", json_string(REITOS_VERSION));
+    json_set_str(c, "notebookVersion", "[2, 0, 0, \"\", \"\"]");
+    json_set_str(c, "reitosVersion", REITOS_VERSION);
     json_object_set_new(c, "extensionManager", json_object());
-    json_object_set_new(c, "baseUrl", json_string(gw->base_url));
+    json_set_str(c, "baseUrl", gw->base_url);
     json_object_set_new(c, "ignorePlugins", json_array());
 }
 
@@ -110,21 +111,21 @@ static int parse_page_path(const char *path, json_t *c)
 {
     const char *rest = strchr(path, '/');
     autofree char *workspace = xstrdup("default");
-    json_object_set_new(c, "treePath", json_string(""));
-    if (rest && !strncmp(rest, "/workspaces/", 12)) {
+    json_set_str(c, "treePath", "");
+    if (rest && text_starts_with(rest, "/workspaces/")) {
         size_t n = strcspn(rest + 12, "/");
         free(workspace);
         workspace = xstrndup(rest + 12, n);
         rest += 12 + n;
     }
-    json_object_set_new(c, "workspace", json_string(workspace));
+    json_set_str(c, "workspace", workspace);
     if (!rest || !*rest || !strcmp(rest, "/"))
         return 1;
     if (!strcmp(rest, "/tree"))
         return 1;
-    if (strncmp(rest, "/tree/", 6))
+    if (!text_starts_with(rest, "/tree/"))
         return 0;
-    json_object_set_new(c, "treePath", json_string(rest + 6));
+    json_set_str(c, "treePath", rest + 6);
     return 1;
 }
 
@@ -138,10 +139,10 @@ static void send_page(struct lab *l, struct http_req *r)
     autojson json_t *c = json_deep_copy(l->disk->page);
     set_app(l, c);
     set_urls(c, l->gw->base_url);
-    if (!strncmp(http_path(r), "doc", 3))
-        json_object_set_new(c, "mode", json_string("single-document"));
+    if (text_starts_with(http_path(r), "doc"))
+        json_set_str(c, "mode", "single-document");
     if (!parse_page_path(http_path(r), c))
-        json_object_set_new(c, "notFoundUrl", json_string(http_raw_uri(r)));
+        json_set_str(c, "notFoundUrl", http_raw_uri(r));
     if (l->gw->auth->hub)
         hub_page_config(l->gw->auth->hub, c);
     struct buf out = BUF_INIT(BUF_DEFAULT_MAX);
@@ -186,7 +187,7 @@ static void get_page(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)p;
     struct lab *l = gw->lab;
-    if (!strncmp(http_path(r), "lab/api/", 8)) {
+    if (text_starts_with(http_path(r), "lab/api/")) {
         http_reply_status(r, 404, "Not Found");
         return;
     }
@@ -299,5 +300,5 @@ const struct route lab_routes[] = {
     {METHOD(GET), "favicon.ico", lab_favicon, NULL, ROUTE_PUBLIC | QUIET},
     {METHOD(GET), "lab/*", get_page, NULL, ROUTE_PAGE | QUIET},
     {METHOD(GET), "doc/*", get_page, NULL, ROUTE_PAGE | QUIET},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

@@ -8,6 +8,7 @@
 #include "base/alloc.h"
 #include "base/crypto.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/core/job.h"
@@ -200,9 +201,9 @@ void lab_favicon(struct gw *gw, struct http_req *r, const char *const *p)
     (void)gw;
     const char *name = strrchr(http_path(r), '/');
     name = name ? name + 1 : http_path(r);
-    int busy = !strncmp(name, "favicon-busy-", 13);
+    int busy = text_starts_with(name, "favicon-busy-");
     (void)p;
-    if (strncmp(name, "favicon", 7)) {
+    if (!text_starts_with(name, "favicon")) {
         http_reply_status(r, 404, "Not Found");
         return;
     }

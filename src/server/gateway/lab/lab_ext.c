@@ -1,5 +1,4 @@
 /* Extensions of JupyterLab and the page configuration that comes from files. */
-#include <errno.h>
 #include <glob.h>
 #include <string.h>
 
@@ -80,7 +79,7 @@ static json_t *disable_unsupported(const struct lab_disk *d, json_t *names, stru
         const char *name = d->exts[i].name, *server = required_server(&d->exts[i]);
         if (!server || json_object_get(names, name))
             continue;
-        json_object_set_new(names, name, json_true());
+        json_set_bool(names, name, true);
         json_array_append_new(list, json_pack("{s:s,s:s}", "name", name, "server", server));
         autofree char *why = xasprintf(
             "disabled, because its server component (%s) requires Jupyter Server", server);
@@ -107,10 +106,7 @@ static json_t *federated_entry(const struct lab_ext *x)
  */
 static void remove_plugins(json_t *entry, const json_t *unsupported)
 {
-    const json_t *item;
-    size_t i;
-    json_array_foreach(unsupported, i, item)
-    {
+    json_foreach_item(item, unsupported) {
         if (!json_equal(json_object_get(item, "name"), json_object_get(entry, "name")))
             continue;
         json_object_del(entry, "extension");
@@ -138,13 +134,11 @@ static void names_to_list(json_t *page, const char *key)
 
 static void list_to_names(json_t *page, const char *key)
 {
-    json_t *v = json_object_get(page, key), *item;
+    json_t *v = json_object_get(page, key);
     json_t *names = json_object();
-    size_t i;
-    json_array_foreach(v, i, item)
-    {
+    json_foreach_item(item, v) {
         if (json_is_string(item))
-            json_object_set_new(names, json_string_value(item), json_true());
+            json_set_bool(names, json_string_value(item), true);
     }
     if (json_is_object(v))
         json_object_update(names, v);
@@ -156,16 +150,14 @@ static void disable_by_exts(const struct lab_disk *d, json_t *names)
 {
     autojson json_t *before = json_copy(names);
     for (size_t i = 0; i < d->n; i++) {
-        json_t *item, *list = json_object_get(json_object_get(d->exts[i].package, "jupyterlab"),
-                                              "disabledExtensions");
-        size_t k;
+        json_t *list = json_object_get(json_object_get(d->exts[i].package, "jupyterlab"),
+                                       "disabledExtensions");
         if (json_is_true(json_object_get(before, d->exts[i].name)))
             continue;
-        json_array_foreach(list, k, item)
-        {
+        json_foreach_item(item, list) {
             const char *other = json_string_value(item);
             if (other && !json_object_get(before, other))
-                json_object_set_new(names, other, json_true());
+                json_set_bool(names, other, true);
         }
     }
 }
@@ -193,7 +185,7 @@ static json_t *read_page_config(const struct lab_disk *d, const char *prefix, st
     json_object_set_new(page, "reitosDisabledExtensions", unsupported);
     disable_by_exts(d, names);
     for (size_t i = 0; i < COUNTOF(disabled); i++)
-        json_object_set_new(names, disabled[i], json_true());
+        json_set_bool(names, disabled[i], true);
     for (size_t i = 0; i < COUNTOF(lists); i++)
         names_to_list(page, lists[i]);
     json_t *federated = json_array();

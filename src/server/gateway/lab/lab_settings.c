@@ -2,7 +2,6 @@
  * as the JSON5 text that the user wrote. Works on the thread pool; reads everything from disk each
  * time, as people edit these files by hand. */
 #include <dirent.h>
-#include <errno.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -174,7 +173,7 @@ static int read_plugin(const char *id, const char *path, const char *dir, const 
     const char *colon = strrchr(id, ':');
     autofree char *package = xstrndup(id, (size_t)(colon - id));
     json_t *o = json_object();
-    json_object_set_new(o, "id", json_string(id));
+    json_set_str(o, "id", id);
     json_object_set(o, "schema", schema);
     json_object_set_new(o, "version", schema_version(path));
     add_user_part(o, dir, package, colon + 1);

@@ -1,5 +1,4 @@
 /* Outputs from the journal into the notebook file, and into what a client saves. Thread pool. */
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -103,7 +102,7 @@ static void put_exec(struct flush *f, struct track *t, struct exec *x)
         return;
     }
     if (rc > 0)
-        json_object_set_new(f->cells, x->cell_id, json_false());
+        json_set_bool(f->cells, x->cell_id, false);
     x->saved = json_array_size(full);
     x->verdict = VERDICT_WRITTEN;
 }
@@ -271,7 +270,7 @@ static void save_cell(struct saving *s, const struct merge_hold *h, json_t *cell
     int count =
         x ? x->count : (int)json_get_int(notebook_cell(s->disk.nb, id), "execution_count", 0);
     IGNORE_RESULT(nb_set_outputs(s->nb, id, full, count, NULL)); /* the cell is there */
-    json_object_set_new(s->kept, id, json_boolean(json_is_true(pinned)));
+    json_set_bool(s->kept, id, json_is_true(pinned));
     if (x)
         x->saved = json_array_size(full);
 }
@@ -304,15 +303,14 @@ json_t *merge_save(const struct cenv *env, const char *path, struct merge_hold *
         s.disk.nb = NULL;
     if (!s.disk.nb || !pins_get(env->pins, path, &s.disk.st, &pin))
         json_object_clear(s.pinned); /* someone else has written the file since */
-    size_t i;
-    json_t *cell;
     for (size_t k = 0; h && k < h->n; k++)
         list_foreach_entry(struct exec, exec, &h->tracks[k]->execs, link)
             exec->verdict = VERDICT_NONE;
     json_t *matched = h ? merge_add_ids(nb, h->tracks, h->n) : NULL;
     if (h)
         json_decref(merge_add_ids(s.disk.nb, h->tracks, h->n)); /* that copy is only read */
-    json_array_foreach(json_object_get(nb, "cells"), i, cell) save_cell(&s, h, cell);
+    json_foreach_item(cell, json_object_get(nb, "cells"))
+        save_cell(&s, h, cell);
     merge_remove_ids(matched);
     json_decref(s.disk.nb);
     json_decref(s.pinned);
@@ -335,9 +333,7 @@ void merge_saved(struct merge_hold *h)
 {
     for (size_t i = 0; h && i < h->n; i++) {
         struct track *t = h->tracks[i];
-        list_foreach(it, &t->execs)
-        {
-            struct exec *x = container_of(it, struct exec, link);
+        list_foreach_entry(struct exec, x, &t->execs, link) {
             if (x->verdict == VERDICT_WRITTEN)
                 in_file(t, x, x->saved);
             else if (x->verdict == VERDICT_CLIENT)

@@ -51,7 +51,7 @@ json_t *merge_add_ids(json_t *nb, struct track *const *tracks, size_t n)
             cell = find_cell(all, count, x);
             if (!cell)
                 continue;
-            json_object_set_new(cell, "id", json_string(x->cell_id)); /* the latest run wins */
+            json_set_str(cell, "id", x->cell_id); /* the latest run wins */
             json_array_append(changed, cell);
         }
     }

@@ -302,10 +302,7 @@ json_t *track_save(const struct track *t)
 
 void track_load(struct track *t, const json_t *saved)
 {
-    size_t i;
-    json_t *v;
-    json_array_foreach(saved, i, v)
-    {
+    json_foreach_item(v, saved) {
         const char *msg = json_get_str(v, "msg", ""), *cell = json_get_str(v, "cell", "");
         int64_t base = json_get_int(v, "base", -1), first = json_get_int(v, "first", -1);
         if (!*msg || !*cell || base < 0 || first < 0 || track_exec(t, cell))

@@ -10,10 +10,7 @@ static int is_code(const json_t *cell)
 
 void notebook_mark(json_t *nb, int trusted)
 {
-    size_t i;
-    json_t *cell;
-    json_array_foreach(json_object_get(nb, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(nb, "cells")) {
         if (!is_code(cell))
             continue;
         json_t *meta = json_object_get(cell, "metadata");
@@ -21,17 +18,14 @@ void notebook_mark(json_t *nb, int trusted)
             meta = json_object();
             json_object_set_new(cell, "metadata", meta);
         }
-        json_object_set_new(meta, "trusted", json_boolean(trusted));
+        json_set_bool(meta, "trusted", trusted);
     }
 }
 
 /* Only text streams, errors and empty rich outputs may be shown without trust. */
 static int is_harmless(const json_t *cell)
 {
-    size_t i;
-    json_t *out;
-    json_array_foreach(json_object_get(cell, "outputs"), i, out)
-    {
+    json_foreach_item(out, json_object_get(cell, "outputs")) {
         const char *type = json_get_str(out, "output_type", "");
         if (strcmp(type, "execute_result") != 0 && strcmp(type, "display_data") != 0)
             continue;
@@ -44,10 +38,7 @@ static int is_harmless(const json_t *cell)
 int notebook_strip_trust(json_t *nb)
 {
     int all = 1;
-    size_t i;
-    json_t *cell;
-    json_array_foreach(json_object_get(nb, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(nb, "cells")) {
         if (!is_code(cell))
             continue;
         json_t *meta = json_object_get(cell, "metadata");
@@ -60,10 +51,7 @@ int notebook_strip_trust(json_t *nb)
 
 json_t *notebook_cell(const json_t *nb, const char *id)
 {
-    size_t i;
-    json_t *cell;
-    json_array_foreach(json_object_get(nb, "cells"), i, cell)
-    {
+    json_foreach_item(cell, json_object_get(nb, "cells")) {
         if (strcmp(json_get_str(cell, "id", ""), id) == 0)
             return cell;
     }

@@ -56,7 +56,7 @@ static void add(struct trust *t, const char *hash)
 {
     if (json_object_size(t->known) >= TRUST_MAX)
         json_object_del(t->known, json_object_iter_key(json_object_iter(t->known)));
-    json_object_set_new(t->known, hash, json_true());
+    json_set_bool(t->known, hash, true);
 }
 
 void trust_add(struct trust *t, const char *hash)
@@ -82,10 +82,7 @@ void trust_store(struct trust *t)
     autojson json_t *list = t->unsaved;
     t->unsaved = json_array();
     uv_mutex_unlock(&t->mutex);
-    size_t i;
-    json_t *v;
-    json_array_foreach(list, i, v)
-    {
+    json_foreach_item(v, list) {
         autofree char *key = xasprintf(TRUST_KEY "%s", json_string_value(v));
         if (t->meta)
             meta_put(t->meta, key, "1", 1, META_ANY, on_stored, NULL);

@@ -77,5 +77,5 @@ static int proxy_websocket(struct gw *gw, struct http_req *r, const char *const 
 const struct route port_proxy_routes[] = {
     {PROXY_METHODS, "proxy/{}/*", proxy_request, NULL, PROXY_FLAGS},
     {METHOD(GET), "proxy/{}/*", NULL, proxy_websocket, PROXY_FLAGS},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

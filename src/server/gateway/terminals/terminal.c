@@ -1,7 +1,6 @@
 /* One terminal: a shell on a pseudo-terminal, its replay buffer and its clients. */
 #include <errno.h>
 #include <signal.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/wait.h>

@@ -1,6 +1,4 @@
 /* Terminal output as text. */
-#include <stdio.h>
-
 #include "gateway/terminals/terminals.h"
 
 /* Length that a UTF-8 lead byte promises; 0 for no lead byte. */

@@ -1,7 +1,6 @@
 /* api/terminals and terminals/websocket. */
 #include "gateway/terminals/terminals.h"
 
-#include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
@@ -319,5 +318,5 @@ const struct route terminals_routes[] = {
     {METHOD(GET), "api/terminals/{}", get_one, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(DELETE), "api/terminals/{}", delete_one, NULL, 0},
     {METHOD(GET), "terminals/websocket/{}", NULL, attach, ROUTE_NO_ACTIVITY},
-    {0, NULL, NULL, NULL, 0},
+    {0},
 };

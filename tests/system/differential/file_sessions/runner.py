@@ -112,7 +112,8 @@ class Runner(contextlib.ExitStack):
             run.output, notices = attempt(is_killed)
             if is_killed:
                 run.reports.append("\n".join([*notices, run.output.text()]))
-                assert run.output.way, f"it did not continue: {run.reports[-1]}"
+                is_killed_again = run.output.error.startswith(KILLED)  # perhaps before its notice was sent
+                assert run.output.way or is_killed_again, f"it did not continue: {run.reports[-1]}"
                 run.output.require_way(self._way)
             if not run.output.error.startswith(KILLED):
                 break

@@ -12,6 +12,8 @@ from hidden_state.parts import BATCHES, Part
 INJECTED_SHARE = 0.6
 RESULT_SHARE = 0.5
 GAP_SHARE = 0.08
+EDIT_SHARE = 0.3
+STOPS = "kill", "kill", "SIGTERM", "pause"
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,7 @@ class Program:
     onset: int = 0
     result: str = ""  # with it, the hidden state reaches only this, and `effect` has no meaning
     has_gap: bool = False  # of unknown state; such a program is always rebuilt
+    is_edited: bool = False  # a restored script gets a new last line before it continues, which excuses nothing
 
     def cues(self):
         """Returns the plan of the first attempt, for step_cues.py."""
@@ -121,4 +124,8 @@ def generate(seed):
                       random.random() < 0.3, saved, is_saved_after_epoch, killed, **injection)
     if random.random() < RESULT_SHARE:
         program = replace(program, result=random.choice(list(parts.RESULTS)))
-    return replace(program, has_gap=random.random() < GAP_SHARE)
+    return replace(program, has_gap=random.random() < GAP_SHARE, is_edited=random.random() < EDIT_SHARE)
+
+
+def choose_stop(seed):
+    return Random(f"stop {seed}").choice(STOPS)

@@ -33,6 +33,11 @@ class Result(NamedTuple):
     detail: str
 
 
+def _cues(program, stop):
+    """An orderly stop takes the savepoint, and only its further steps follow."""
+    return program.cues() if stop == KILL else {**program.cues(), "stop": stop, "kill": None}
+
+
 class Runner(contextlib.ExitStack):
     """Owns a server for all cells. Programs run one at a time, each in a new folder and process."""
 
@@ -41,7 +46,7 @@ class Runner(contextlib.ExitStack):
         self._folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="reitos-hidden-")))
         self._link = self._folder / "cues.link"
         self._env = {"STEP_CUES": str(self._link), "OPENBLAS_NUM_THREADS": "1",
-                     "REITOS_STATE_AUTOSAVE": "1000000"}
+                     "REITOS_STATE_AUTOSAVE": "1000000", "REITOS_STOP_TIMEOUT": "3600"}
         self._numbers = itertools.count()
 
     @functools.cached_property
@@ -71,13 +76,13 @@ class Runner(contextlib.ExitStack):
                            stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
         return trace
 
-    def _run_cells(self, program):
+    def _run_cells(self, program, stop):
         """Returns the attempts and the notices."""
         setup, training = program.cells()
         with ReitosKernel(self._server, f"program{next(self._numbers)}") as kernel:
             output = kernel.run(setup)
             assert not output.error, output.text()
-            with self._traced(**program.cues()) as first:
+            with self._traced(**_cues(program, stop)) as first:
                 output = kernel.run(training)
             assert output.error.startswith("KernelDied"), output.text()
             with self._traced() as second:
@@ -91,13 +96,12 @@ class Runner(contextlib.ExitStack):
         with contextlib.closing(Cli()) as cli:
             libraries = install_cues(cli.home)
             shutil.copytree(LIBRARY, libraries, dirs_exist_ok=True)
-            cli.env.update(self._env, PYTHONPATH=libraries, REITOS_CONTINUE=way, REITOS_STOP_TIMEOUT="3600")
+            cli.env.update(self._env, PYTHONPATH=libraries, REITOS_CONTINUE=way)
             (cli.work / "train.py").write_text("".join(program.cells()))
-            cues = program.cues()
-            if stop != KILL:  # it takes the savepoint, and only its further steps follow
-                cues.update(stop=stop, kill=None)
-            with self._traced(**cues) as first:
+            with self._traced(**_cues(program, stop)) as first:
                 cli(*RUN, rc=EXIT_CODES[stop])
+            if program.is_edited and way == RESTORE:
+                (cli.work / "train.py").write_text("".join(program.cells()) + "print('done')\n")
             with self._traced() as second:
                 _, notices = cli.start(*RUN).communicate(timeout=TIMEOUT_S)
             results = [status["verification"] for status in run_status.read_all(cli.data)]
@@ -105,15 +109,15 @@ class Runner(contextlib.ExitStack):
         return Attempts(first, second, [result["code"] for result in results if result]), notices
 
     def run(self, program, way=RESTORE, stop=KILL):
-        """A program that is rebuilt, or stopped in an orderly way, always runs as a script."""
+        """A program that is rebuilt, or paused, always runs as a script."""
         if stop != KILL and program.hidden == "helper process":  # it would prevent further steps
             program = replace(program, hidden="native counter")
         if program.has_gap:
             way = REBUILD
         plain = self.run_plain(program)
-        if program.is_script or way == REBUILD or stop != KILL:
+        if program.is_script or way == REBUILD or stop == "pause":
             attempts, notices = self._run_script(program, way, stop)
         else:
-            attempts, notices = self._run_cells(program)
+            attempts, notices = self._run_cells(program, stop)
         outcome, reason = oracle.judge(program, plain, attempts)
         return Result(outcome, f"{reason}\nRecorded steps: {oracle.recorded_steps(attempts.first)}\n{notices}")

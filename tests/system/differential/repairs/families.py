@@ -12,6 +12,7 @@ FAMILIES = {
     "script-settings": functools.partial(habit_sessions.generate, is_script=True),
     "script-back": habit_sessions.generate_going_back,
     "cell-looks": habit_sessions.generate_looking,
+    "cell-scratch": habit_sessions.generate_scratch,
     "cell-unedited": functools.partial(habit_sessions.generate, is_edited=False),
     "script-unedited": functools.partial(habit_sessions.generate, is_script=True, is_edited=False),
     "cell-code": sessions.generate,

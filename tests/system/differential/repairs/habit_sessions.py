@@ -147,3 +147,11 @@ def generate_looking(seed):
     only = Round("a later cell only looks", habits.look(experiment, random), random.randint(1, 7), order,
                  "the edited cell", (), ASK_FIRST)
     return Session(experiment, (only,), "metadata")
+
+
+def generate_scratch(seed):
+    """Returns a session in which a scratch cell changes what the loop reads."""
+    session = generate_looking(seed)
+    only = replace(session.rounds[0], habit="a scratch cell", options=("",),
+                   edit=habits.scratch(session.experiment, Random(f"{seed} scratch")))
+    return replace(session, rounds=(only,))

@@ -8,7 +8,7 @@ import functools
 from dataclasses import dataclass, replace
 
 from repairs.experiments import Experiment
-from repairs.outcomes import ANY, ASKS, CONTINUES, STOPS, UNASKED
+from repairs.outcomes import ANY, ASKS, CONTINUES, STOPS, UNASKED, Outcome
 from repairs.programs import lines
 
 HELD_OUT = "held_out[:] = features[-3:]"
@@ -202,6 +202,13 @@ def look(experiment, random):
     cell = random.choice(("model.predict(held_out)", "print(model.predict(features), optimizer.velocity)",
                           "for part in loader:\n    model.predict([pair[0] for pair in part])"))
     return Edit(experiment, ("",), UNASKED, cell)
+
+
+def scratch(experiment, random):
+    """A cell reuses what the loop reads for its own purpose. The run must ask, and the user declines."""
+    cell = random.choice(("features.sort(reverse=True)\nprint(features[0])",
+                          "arguments.clip = 0.25\nprint(arguments.clip * 2)"))
+    return Edit(experiment, (), frozenset({Outcome.DECLINED}), cell)
 
 
 HABITS = {f"new {name}": functools.partial(setting, name) for name in FIELDS} | {

@@ -5,7 +5,6 @@ An obstacle is a clause that completes "the cell cannot continue because".
 
 from __future__ import annotations
 
-import ast
 import types
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -53,7 +52,7 @@ class ObstacleLog:
         The obstacle of an inner loop, such as one over layers, must not hide that of the training loop.
         """
         statement = levels[0].frame.f_code
-        depth = sum(isinstance(node, (ast.For, ast.While)) for level in levels for node in level.path)
+        depth = len(call_stack.list_loops(levels))
         known = self.outermost
         if known is None or known.statement is not statement or depth <= known.depth:
             known = LoopObstacle(statement, depth, obstacle)

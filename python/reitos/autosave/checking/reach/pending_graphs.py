@@ -11,11 +11,12 @@ for plots. If that is wrong, backward() raises an error in the continued run (st
 from __future__ import annotations
 
 import ast
+import functools
 import gc
 import sys
 import types
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from typing import Any
 
 from reitos.analysis.names import codes
@@ -34,6 +35,7 @@ from reitos.state.saving.effects import Walk
 DIFFERENTIATES = {"backward", "manual_backward", "grad"}
 OBJECTS_MAX = 20_000  # visited in one search
 ITEMS_MAX = 200  # of one container, from each end
+NODES_CACHED = 1024
 ABANDONED_S = 60  # a graph that has waited this long is taken to be a leftover
 
 
@@ -59,11 +61,12 @@ class Reach(Walk):
         super().code(code)
 
 
-def _names(*nodes: ast.AST) -> set[str]:
+@functools.lru_cache(NODES_CACHED)  # each savepoint asks about the same statements
+def _names(*nodes: ast.AST) -> Set[str]:
     return {inner.id for node in nodes for inner in ast.walk(node) if isinstance(inner, ast.Name)}
 
 
-def _flows(level: Level) -> Iterator[tuple[ast.AST, set[str]]]:
+def _flows(level: Level) -> Iterator[tuple[ast.AST, Set[str]]]:
     """(code, the variables that it may change)"""
     for *_, node in level.map.body.paths:
         if isinstance(node, ast.For):

@@ -25,7 +25,7 @@ from typing import Any
 
 from reitos.autosave.checking.rehearsal.job import Job
 from reitos.patches.patching import Patch
-from reitos.state.common.user_code import is_users_frame
+from reitos.state.common.user_code import frame_module, is_users_frame
 from reitos.state.objects.load import Context
 from reitos.wording.messages import message
 
@@ -51,13 +51,9 @@ CONTACTS = Patch("An audit hook, os.system, os.stat, the loader's Context.reason
                  "Only in a rehearsal: notes whether loading depends on anything outside the process.")
 
 
-def _module_of(frame: types.FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
 def _is_own_access(stack: list[types.FrameType]) -> bool:
     """Returns whether REITOS or the import system is what uses a file."""
-    for module in map(_module_of, stack):
+    for module in map(frame_module, stack):
         if module.startswith(WRAPPERS):
             continue
         if module.startswith(("reitos.", "importlib.", "zipimport", "linecache")):
@@ -110,7 +106,7 @@ class Blame:
         """Takes the exception that has kept a variable from loading. A library may have replaced another."""
         while error is not None:
             for frame, _ in traceback.walk_tb(error.__traceback__):
-                self._has_contact |= _module_of(frame).startswith(SANDBOX)
+                self._has_contact |= frame_module(frame).startswith(SANDBOX)
             error = error.__context__
 
     def _note_contact(self, is_file: bool) -> None:
@@ -118,10 +114,10 @@ class Blame:
         if is_file and _is_own_access(stack):
             return
         importers = [frame for frame in stack
-                     if frame.f_code.co_name == "<module>" and _module_of(frame) != "__main__"
+                     if frame.f_code.co_name == "<module>" and frame_module(frame) != "__main__"
                      and frame.f_back is not None]
         if importers and not is_users_frame(importers[0]):
-            self._importers.add(_module_of(importers[-1]))
+            self._importers.add(frame_module(importers[-1]))
         else:
             self._has_contact = True
 

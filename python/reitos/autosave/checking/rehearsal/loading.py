@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import functools
-import gc
 import importlib
 import os
 import re
@@ -33,7 +32,7 @@ from reitos.patches.patching import Patch
 from reitos.scratch.supervisor import StartKernel
 from reitos.state.common import names, native_files
 from reitos.state.common.record import text_of
-from reitos.state.common.reflection import class_name
+from reitos.state.common.reflection import list_live_classes
 from reitos.state.common.restored import RUNNING_CELL, missing_of
 from reitos.state.idling import sandbox, scratch
 from reitos.state.objects import findings, open_files, restored_threads
@@ -153,21 +152,12 @@ def _rehearse(job: Job, start_kernel: StartKernel) -> Verdict:
     return Verdict(UNPROTECTED, inexact)
 
 
-def _list_classes() -> list[str]:
-    """Returns the classes that have instances here, spelled as in Findings.kinds.
-
-    They include those of the variables that earlier cells have saved, which the run has not seen.
-    """
-    classes = {id(each): each for each in map(type, gc.get_objects())}  # a metaclass may forbid hashing
-    return sorted({str(class_name(each)) for each in classes.values()})
-
-
 def run_job(job: Job, folder: str, start_kernel: StartKernel) -> dict[str, Any]:
     """Returns the outcome of the rehearsal. The process is of no other use afterwards."""
     classes = []
     try:
         verdict = _rehearse(job, start_kernel)
-        classes = _list_classes()
+        classes = list_live_classes()  # also those that earlier cells have saved, and the run has not seen
     except BaseException as error:  # noqa: BLE001 - unpickling code may raise anything
         verdict = Verdict(UNCHECKED, message("check-not-run", why=text_of(error)))
     return {"state": verdict.state, "why": to_record(verdict.why), "classes": classes}

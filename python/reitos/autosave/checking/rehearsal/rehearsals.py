@@ -1,7 +1,8 @@
 """Decides when a run's savepoint is rehearsed.
 
-The first savepoint is, and a later one if it has a new class of object. After an outcome other than "checked",
-any other set of classes counts, because the culprit may be gone. The gaps between rehearsals double.
+The first savepoint is. Once a savepoint has loaded, in a rehearsal or in a new process that continues the run,
+only a new class that no test covers calls for another. After an outcome other than "checked", any other set of
+classes counts, because the culprit may be gone. The gaps between rehearsals double.
 
 The timer asks the main thread to start one, because only that thread may talk to the store. If the savepoint is
 not on disk yet, another run is being checked or memory is short, a later poll tries again. An error of ours
@@ -23,7 +24,7 @@ from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records.verdict import CHECKED, UNCHECKED, Verdict
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import text_of
-from reitos.state.common.reflection import class_name
+from reitos.state.common.reflection import class_name, list_live_classes
 from reitos.state.common.timers import timers
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.saver import Saver
@@ -41,6 +42,9 @@ PENDING = message("check-pending")
 UNINTERRUPTIBLE = "reitos.state.daemon.", "reitos.state.saving.", "reitos.state.restoring.", "importlib."
 # Tests cover the classes of these packages, so a new one does not keep a checked run from stepping aside.
 TRUSTED_PACKAGES = {"reitos", "numpy", "torch", *sys.stdlib_module_names}
+
+# By the key of each run that has saved or continued in this process: whether all of it is known to load.
+_is_loadable: dict[str, bool] = {}
 
 
 def _is_doubtful(kind: str) -> bool:
@@ -78,16 +82,13 @@ class Rehearsals:
         self.delay: str = PENDING  # why there is no outcome yet
         self._kinds: frozenset[str] | None = None  # the classes that the last savepoint has written
         self._seen: set[str] = set()  # those of all savepoints, each of which writes only what has changed
-        self._covered = 0  # how many had been seen at the last rehearsal
-        self._in_trial: frozenset[str] = frozenset()  # and which
-        self._checked: frozenset[str] = frozenset()  # the doubtful ones that rehearsals have loaded
-        self.inherited: list[str] = []  # the same, of the process that took the loaded savepoint
+        self._in_trial: frozenset[str] = frozenset()  # those that had been seen at the last rehearsal
+        self._checked: frozenset[str] = frozenset()  # the doubtful ones that are known to load
         self.load_s = 0.0  # the CPU time of the last rehearsal
         self._tried: set[frozenset[str]] = set()  # the values of `_kinds` that have been rehearsed
         self._unsaved: list[str] = []
         self._local_classes: dict[str, str] = {}
         self._has_passed = False
-        self._is_trusted = False  # see trust_inherited()
         self._count = 0  # of the rehearsals that have ended
         self._errors = 0
         self._not_before = 0.0  # monotonic
@@ -97,6 +98,7 @@ class Rehearsals:
 
     def on_savepoint(self, position: Position, kinds: set[str], unsaved: list[str]) -> None:
         """`unsaved` has the variables that the savepoint is known to lack."""
+        _is_loadable.setdefault(self._context.execution.key, False)
         self._seen |= kinds
         self._kinds = frozenset(kinds)
         self._unsaved = unsaved
@@ -109,10 +111,19 @@ class Rehearsals:
         """Returns whether a savepoint has a doubtful class that no rehearsal has loaded. For any thread."""
         return any(map(_is_doubtful, self._seen - self._checked))
 
-    def trust_inherited(self) -> None:
-        """Spares a run that has only stepped aside another rehearsal, until it saves a doubtful class."""
-        self._checked = frozenset(self.inherited)
-        self._is_trusted = True
+    def on_continued(self, checked: list[str]) -> None:
+        """Counts the load of a savepoint as a rehearsal. `checked` has the classes that it lists as checked.
+
+        That does not hold in the process that took the savepoint, which keeps its modules and most of its
+        objects. There, only the outcome of an earlier attempt counts.
+        """
+        key = self._context.execution.key
+        if key not in _is_loadable:
+            _is_loadable[key] = True
+            checked = checked or list_live_classes()  # the savepoint may be older than the first rehearsal
+        if _is_loadable[key]:
+            self._has_passed = True
+            self._checked = frozenset(filter(_is_doubtful, checked))
 
     def _is_worth_a_write(self) -> bool:
         """Returns whether a deferred savepoint should be written for a rehearsal, whatever the write budget."""
@@ -121,13 +132,11 @@ class Rehearsals:
     def _is_wanted(self) -> bool:
         if self._kinds is None or self._errors >= ERRORS_MAX or time.monotonic() < self._not_before:
             return False
-        if self._is_trusted and not self.has_unchecked_classes():
-            return False
+        if self._has_passed:
+            return self.has_unchecked_classes()
         if self._queue.deferred is not None and not self._is_worth_a_write():
             return False
-        if len(self._seen) > self._covered:
-            return True
-        return not self._has_passed and self._kinds not in self._tried
+        return self._seen != self._in_trial or self._kinds not in self._tried
 
     def poll(self) -> Verdict | None:
         """Starts a rehearsal if one is due. Returns the outcome of one that has just ended."""
@@ -149,6 +158,7 @@ class Rehearsals:
         running.close()
         self._context.notices.log(f"rehearsal of version {outcome.version}: {outcome.state}; {running.cost}")
         self._has_passed = outcome.state == CHECKED
+        _is_loadable[self._context.execution.key] = self._has_passed and not outcome.why
         if self._has_passed:
             self._checked |= frozenset(filter(_is_doubtful, [*self._in_trial, *running.classes]))
             self.load_s = running.cpu_s
@@ -193,7 +203,6 @@ class Rehearsals:
             self.delay = reason_of(why)
             return
         self.delay = PENDING
-        self._covered = len(self._seen)
         self._in_trial = frozenset(self._seen)
         self._tried.add(self._kinds)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import traceback
 import types
 from collections.abc import Callable, Iterable
 
@@ -64,6 +65,12 @@ class Follower:
                 self._watcher[level.comprehension] = Followed(())
         self._watcher.start()
         return True
+
+    def resume(self) -> None:
+        """Traces again after stop(), as if it had seen the running frames start. Call it outside guarded()."""
+        if self.start(self._routes):
+            for frame, _ in reversed(list(traceback.walk_stack(sys._getframe(1)))):
+                self._on_call(frame)
 
     def watch_exits(self, exits: Exits, on_exit: Callable[[], None]) -> None:
         """Has on_exit() called at these places of running frames, until the next start() or stop()."""

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from reitos.autosave.checking.witness.volatile import Volatile, name_of
 from reitos.autosave.files.rewind import TakenBack
 from reitos.state.common.measurements import MEASUREMENT
-from reitos.state.process import memory_maps
+from reitos.state.process import memory_maps, modules
 
 BYTES_MAX = 1 << 18  # of each file
 STAMP = re.compile(r"\d+:\d\d[:.,\d]*|\d{4}[-/]\d\d[-/]\d\d|(?<![\d.])[\da-f]{8,}[.\d]*")
@@ -114,6 +114,10 @@ def differs(taken: TakenBack, until: float, find_volatile: Callable[[], Volatile
         return False
     if taken.path in memory_maps.find_written_files():  # the time of a mapped file misses most writes
         return False
+    for _, logger in modules.loggers():
+        for handler in logger.handlers:
+            if hasattr(handler, "doRollover") and taken.path.startswith(os.path.realpath(handler.baseFilename)):
+                return False  # the attempts may have rotated their logs a different number of times
     old_lines, new_lines = _read_lines(taken.kept, 0, is_whole), _read_lines(taken.path, taken.start, is_whole)
     if all(map(str.__eq__, old_lines, new_lines)):
         return False

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from reitos.autosave.frames import call_stack, loop_counts, progress
 from reitos.autosave.frames.call_stack import Level
 from reitos.state.frames import comprehensions, frame_reader
-from reitos.state.frames.syntax import Body, walk_scope
+from reitos.state.frames.syntax import Body, called_name, walk_scope
 from reitos.state.objects import attributes
 
 TOP_LEVEL = "<module>"
@@ -38,7 +38,7 @@ def _words_of(node: ast.AST) -> str:
     if isinstance(node, ast.For):
         return "for " + ",".join(each.id for each in ast.walk(node.target) if isinstance(each, ast.Name))
     if isinstance(node, ast.Call):
-        return str(getattr(node.func, "attr", getattr(node.func, "id", "")))
+        return called_name(node)
     return type(node).__name__.lower()
 
 

@@ -53,7 +53,7 @@ TIME_SHARE = 0.004  # of the time since the savepoint, in addition to the next t
 FIRST_SHARE = 0.002  # of the interval
 FIRST_MIN_S = 0.05
 FIRST_STEPS_S = 0.5  # until SURVEYED_STEPS are recorded
-EVENT_S = 1.5e-7  # what tracing adds to a line or call of Python code
+OVERHEAD_MAX = 0.02  # of the run's time, for all of our work in its thread; savepoints come first
 SEND_GROWTH = 4  # the mirror gets the witness whenever the time since the savepoint has grown by this factor
 SEND_FIRST_S = 1
 
@@ -78,13 +78,14 @@ class Recorder:
         self._read: list[list[int]] = []  # by series: the indices of the probes that its steps read
         self._loss_name = ""
         self._count = 0  # of the recorded steps
+        self._optimizer_steps = 0
 
         self._passes: int | None = None  # of the savepoint's loop, while each of them is seen
         self._next_pass = 1
         self._has_position = False  # at the last of those passes
         self._candidates: dict[Route, Position | None] = {}  # the followed loops that have passed once
         self._cost = 0.0  # in seconds of processor time
-        self._events: int | None = None  # the count of traced events when it was last added to that
+        self._traced: float | None = None  # watcher.estimate_cost() when it was last added to that
         self._without_position: set[Route] = set()
         self._due_at = 0.0  # in seconds since the savepoint, like the next
         self._send_at: float = SEND_FIRST_S
@@ -112,18 +113,22 @@ class Recorder:
                 raise
             self._context.notices.log_error("cannot record a witness")
         finally:
-            self._cost += time.thread_time() - began
+            cost = time.thread_time() - began
+            self._cost += cost
+            self._context.schedule.total_cost += cost
             self._is_busy = False
 
     def _is_affordable(self) -> bool:
-        if self._events is not None:
-            events, self._events = self._events, _state.count_traced_events()
-            self._cost += EVENT_S * (self._events - events)
+        if self._traced is not None:
+            before, self._traced = self._traced, watcher.estimate_cost()
+            self._cost += self._traced - before
         if self._is_thorough() and self._count < NEAR_STEPS:
             return True
         first = max(FIRST_SHARE * self._context.schedule.expected_interval(), FIRST_MIN_S)
         if self._count < SURVEYED_STEPS:
             first = max(first, FIRST_STEPS_S)
+        if self._count >= NEAR_STEPS and self._context.activity.measure_overhead() >= OVERHEAD_MAX:
+            return self._cost <= first
         return self._cost <= first + TIME_SHARE * (time.monotonic() - self._started)
 
     # ---- following loops ----
@@ -145,7 +150,7 @@ class Recorder:
         self._candidates.clear()
         if not self._follower.start(routes, levels):
             return False
-        self._events = _state.count_traced_events()
+        self._traced = watcher.estimate_cost()
         return True
 
     def end_with(self, exits: watcher.Exits, seconds: float, exit_process: Callable[[], None]) -> bool:
@@ -164,13 +169,16 @@ class Recorder:
         if self._exit:
             self._exit()
         self._is_affordable()
-        self._events = self._passes = None
+        self._traced = self._passes = None
         self._candidates.clear()
         self._follower.stop()
 
     def close(self) -> None:
         self.suspend()
         self._is_closed = True
+
+    def on_optimizer_step(self) -> None:
+        self._optimizer_steps += 1
 
     def _on_timer(self) -> None:
         """Asks the main thread for the next step, and sends the witness to the mirror."""
@@ -183,17 +191,20 @@ class Recorder:
             distance = min(GROWTH * elapsed, LATE_GROWTH * max(elapsed, interval))
             self._due_at = elapsed + max(distance, DISTANCE_MIN_S)
         self._context.host.timer.call_later(min(self._due_at - elapsed, TICK_MAX_S), self._on_timer)
-        if self._store is not None and self._count and elapsed >= self._send_at:
+        if self._count and elapsed >= self._send_at:
             self._send_at = SEND_GROWTH * elapsed
-            if text := steps.thin(self._lines, TEXT_MAX - len(steps.mark_line(steps.STOPPED))):
-                self._store.send(os.path.basename(self._folder), text)
-        is_tracing = self._events is not None
+            self._send()
+        is_tracing = self._traced is not None
         if is_tracing:
             watcher.prevent_spinning()
         if (is_due or is_tracing) and not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._on_poll):
                 self._is_polled = False
+
+    def _send(self) -> None:
+        if self._store and (text := steps.thin(self._lines, TEXT_MAX - len(steps.mark_line(steps.STOPPED)))):
+            self._store.send(os.path.basename(self._folder), text)
 
     def _on_poll(self) -> None:
         self._is_polled = False
@@ -285,6 +296,8 @@ class Recorder:
         position = places.position_of(levels)
         self._has_position = position is not None
         self._record(0, levels, passes, position)
+        if self._exit:  # the process may end in any step
+            self._send()
         next_end = (time.monotonic() - self._started) * (passes + 1) / passes
         if self._exit and (passes >= NEAR_STEPS or next_end > self._until):
             self._exit()
@@ -329,7 +342,7 @@ class Recorder:
         with saving_quietly():
             step = StepRecord(index, passes, position, time.monotonic() - self._started,
                               observation.read_values(levels, series.probes, self._read[index]),
-                              self._read_loss(levels), observation.has_own_threads())
+                              self._read_loss(levels), observation.has_own_threads(), self._optimizer_steps)
         self._append(steps.step_line(step, series))
         self._training.observe(series.probes, step.values, step.loss)
         self._count += 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -79,10 +80,18 @@ class Witnessing:
         folder = self._execution.unsaved.log
         if folder is None:
             return
+        text = steps.header_line() + steps.mark_line(steps.FINAL)
+        self.store.send(os.path.basename(folder), text)  # another machine must say that it is not verified
         try:
-            steps.append(self._execution.files, folder, steps.header_line() + steps.mark_line(steps.FINAL))
+            steps.append(self._execution.files, folder, text)
         except OSError as error:
             self._context.notices.log(f"cannot record that the run stops at its savepoint: {error}")
+
+    def on_optimizer_step(self) -> None:
+        if self._recorder is not None:
+            self._recorder.on_optimizer_step()
+        if self._verifier is not None:
+            self._verifier.on_optimizer_step()
 
     def suspend(self) -> None:
         """Gives up the trace function, for a savepoint. That ends a comparison."""

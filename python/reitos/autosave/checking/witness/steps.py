@@ -51,6 +51,7 @@ class StepRecord:
     values: dict[int, Fingerprint]  # by the index of the probe
     loss: float | None = None
     has_threads: bool = False  # other threads of the program may have been changing values
+    optimizer_steps: int = 0  # of the main thread since the savepoint; it is 0 up to 0.6.0
 
 
 @dataclass
@@ -93,7 +94,7 @@ def step_line(step: StepRecord, series: Series) -> str:
     values = {index: UNCHANGED if value == series.baseline[index] else value
               for index, value in step.values.items()}
     return _line(series=step.series, passes=step.passes, position=step.position, seconds=round(step.seconds, 3),
-                 loss=step.loss, threads=step.has_threads, values=values)
+                 loss=step.loss, threads=step.has_threads, optimizer_steps=step.optimizer_steps, values=values)
 
 
 def _read_fingerprint(fields: list[Any]) -> Fingerprint:
@@ -122,7 +123,7 @@ def _read_step(record: dict[str, Any], witness: Witness) -> StepRecord:
         values[int(index)] = earlier if fields == UNCHANGED and earlier else _read_fingerprint(fields)
     position = None if record["position"] is None else tuple(record["position"])
     return StepRecord(record["series"], record["passes"], position, float(record["seconds"]), values,
-                      _read_loss(record), bool(record["threads"]))
+                      _read_loss(record), bool(record["threads"]), int(record.get("optimizer_steps", 0)))
 
 
 def _add_line(witness: Witness, record: dict[str, Any]) -> None:

@@ -5,6 +5,7 @@ The normal path:
 1. The constructor reads the witness, from the disk or else from the mirror.
 2. start() holds back the run's savepoints, and follows the witness's loops from the cell's first line.
 3. At each pass that the witness has, the same probes are read and compared (comparison.py).
+   Between two of them that are many steps of an optimizer apart, the loop runs without tracing.
 4. After the last step, the written files are compared (outputs.py). One notice gives the result, tracing
    stops, and savepoints are taken again.
 
@@ -40,7 +41,7 @@ from reitos.autosave.files.rewind import TakenBack, shown
 from reitos.autosave.frames import progress, watcher
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.context import CellContext
-from reitos.autosave.planning.changes import Change, Kind, words_in
+from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
 from reitos.autosave.records.verification import CLOSE, DIFFERS, NOT_VERIFIED, PENDING, VERIFIED, Verification
 from reitos.patches.patching import is_from_signal_handler
 from reitos.resources import gate
@@ -63,6 +64,7 @@ PATIENCE_MIN_S = 20
 LAG_MAX_S = 20  # with as long again as the steps took: how far the repetition may fall behind
 SEARCH_FREE_S = 0.5  # with SEARCH_SHARE of the time so far: what reading the positions of one loop may cost
 SEARCH_SHARE = 0.5
+LEAD_STEPS = 8  # of an optimizer: how early tracing resumes, since a gradient scaler may skip other steps now
 FILES_MAX = 100  # that are compared
 FILE_CLOCK_S = 0.01  # by which a file's time may lag
 DIGITS = 4, 8, 17  # tried in turn, for two numbers in a notice
@@ -76,6 +78,7 @@ class StepLabel(NamedTuple):
 
     steps: int  # since the savepoint
     counters: str  # as in "epoch=3 step=120"; may be empty
+    loop: str = ""  # the one whose iterations were counted, if they may not be the run's steps
 
     def describe(self) -> str:
         if self.counters:
@@ -123,6 +126,8 @@ def _without_comparison() -> Verification:
 def _result_of_match(comparison: Comparison, place: StepLabel, is_complete: bool) -> Verification:
     """Returns the result of a comparison that has found no difference that counts."""
     matched = _count(place.steps, is_complete)
+    if place.loop:
+        matched = message("witness-steps-of-loop", matched=matched, loop=place.loop)
     if not comparison.has_evidence:
         return Verification(NOT_VERIFIED, message("witness-without-values"), place.steps)
     if close := comparison.first_close:
@@ -197,6 +202,8 @@ class Verifier:
         self._store = store
         self._pid = os.getpid()
         self._folder = self._files.find_log(self._log)
+        # The mark of a stop stays on the node that has taken the savepoint.
+        self._has_failed_over = self._files.is_in_cluster and savepoint.trains and not self._folder
         self._text = self._read()
         self._witness = steps.parse(self._text)
         # Every rank overrules the stop, even if another one has ended the job before it could stop itself.
@@ -210,8 +217,10 @@ class Verifier:
         self._has_changes = False  # a plan has changed the run
         self._running_texts: list[str] = []  # of the functions that run at the compared step
         self._changed_names: set[str] = set()  # the variables of that plan, if it has changed nothing else
+        self._is_before_edits = False  # that plan only edits code which cannot have run yet
         self._waiting = list(self._witness.steps)
         self._passes: collections.Counter[Route] = collections.Counter()
+        self._inner_loops: dict[Route, str] = {}  # see progress.name_inner_loop()
         self._search_s: dict[Route, float] = collections.defaultdict(float)
         self._place = StepLabel(0, "")  # of the last compared step
         self._result_place = self._place  # of the comparison's first_result
@@ -221,6 +230,8 @@ class Verifier:
         self._started = 0.0
         self._deadline = 0.0  # monotonic
         self._origin: float | None = None  # when the savepoint would have been, to judge by the first step
+        self._optimizer_steps = 0  # of the main thread
+        self._untraced_until: int | None = None  # the count of those at which tracing resumes
         self._is_busy = False
         self._is_polled = False
         self.is_active = False
@@ -251,6 +262,7 @@ class Verifier:
         if self._is_busy or not self.is_active:
             return
         self._is_busy = True
+        began = time.thread_time()
         try:
             action()
         except Exception as error:
@@ -259,6 +271,7 @@ class Verifier:
                 raise
             self._context.notices.log_error("cannot compare with the witness")
         finally:
+            self._context.schedule.total_cost += time.thread_time() - began
             self._is_busy = False
 
     # ---- starting and ending ----
@@ -275,8 +288,8 @@ class Verifier:
             result = _without_witness(is_expected)
             if self._earlier and self._earlier.state != PENDING and not is_expected and not has_changes:
                 result = self._earlier  # a pause, as after a drill, does not undo it
-            is_first_stop = steps.FINAL in self._witness.marks and not self._earlier
-            self._publish(result, is_shown=is_expected or is_first_stop)
+            has_stopped = steps.FINAL in self._witness.marks or self._has_failed_over
+            self._publish(result, is_shown=is_expected or (has_stopped and not self._earlier))
             return
         routes = {self._witness.series[step.series].route for step in self._waiting}
         if not self._follower.start(routes, running):
@@ -298,16 +311,23 @@ class Verifier:
             self._outputs = sorted(self._files.taken, key=lambda each: each.changed_at or 0)[:FILES_MAX]
             self._append(steps.outputs_line(self._outputs))
 
-    def note_changes(self, edits: list[Change], applied: list[str]) -> None:
-        """Takes the lines of the run's plan, and the names that they have changed. Call it before start()."""
+    def note_changes(self, edits: list[Change], applied: list[str], is_code_ahead: bool = False) -> None:
+        """Takes the lines of the run's plan, and the names that they have changed. Call it before start().
+
+        is_code_ahead: no edited code runs before the savepoint's outermost loop has ended.
+        """
+        self._is_before_edits = is_code_ahead and all(
+            each.kind is Kind.CODE and each.verdict is Verdict.CERTAIN for each in edits)
         if all(each.kind in (Kind.VARIABLE, Kind.ENVIRONMENT) for each in edits):
             self._changed_names = words_in(edits).union(applied)
 
     def _is_excused(self) -> bool:
         """Returns whether the changes of a plan can have caused a difference."""
-        if self._changed_names and not self._context.execution.inexact:
+        if self._context.execution.inexact:
+            return True
+        if self._changed_names:
             return not all(map(self._find_volatile().only_sets_sleep, self._changed_names))
-        return self._has_changes
+        return self._has_changes and not self._is_before_edits
 
     def _extend_deadline(self, seconds: float, intervals: float = 1) -> None:
         """Sets the time by which the next step must come. `seconds` is the last one's in the first attempt."""
@@ -330,11 +350,28 @@ class Verifier:
 
     def _on_poll(self) -> None:
         self._is_polled = False
-        if os.getpid() == self._pid and (not self._schedule.is_held or not self._follower.is_tracing):
+        is_following = self._follower.is_tracing or self._untraced_until is not None
+        if os.getpid() == self._pid and not (self._schedule.is_held and is_following):
             self._guarded(self.finish)
 
+    def on_optimizer_step(self) -> None:
+        self._optimizer_steps += 1
+        if self._optimizer_steps == self._untraced_until and self.is_active and os.getpid() == self._pid:
+            self._follower.resume()
+            self._untraced_until = None
+
+    def _skip_to_next_step(self) -> None:
+        """Stops the costly tracing, if an optimizer's count can tell when the next step is near."""
+        if self._losses.has_doubt or any(step.passes is not None for step in self._waiting):
+            return
+        near = self._waiting[0].optimizer_steps - LEAD_STEPS
+        if 0 < self._optimizer_steps < near:
+            self._untraced_until = near
+            self._follower.stop()
+
     def _end(self) -> None:
-        self.is_active = self._schedule.is_held = False
+        self.is_active = False
+        self._schedule.release()
         self._follower.stop()
 
     def finish(self, is_quiet: bool = False, seconds: float = 0) -> None:
@@ -362,6 +399,7 @@ class Verifier:
                 return _result_of_difference(difference, place, False, True)
             text = message("witness-other-result", name=difference.probe.describe(), step=place.describe())
             return Verification(DIFFERS, text, place.steps)
+        self._is_before_edits &= seconds > 0  # or else code after the loop may have written the files
         until = self._witness.series[0].started_at + seconds - FILE_CLOCK_S
         try:
             with self._files.unobserved():
@@ -404,6 +442,8 @@ class Verifier:
     # ---- at a boundary ----
 
     def _on_pass(self, route: Route, levels: list[Level]) -> None:
+        if route not in self._passes:
+            self._inner_loops[route] = progress.name_inner_loop(levels)
         self._passes[route] += 1
         seconds = 0.0
         index = self._find_step(route, levels)
@@ -418,6 +458,7 @@ class Verifier:
                 self._waiting.clear()
             if self._waiting:
                 self._extend_deadline(old.seconds)
+                self._skip_to_next_step()
         elif self._losses.has_doubt and observation.await_devices():  # the witness's next step may be far off
             self._watch_loss(observation.read_loss(levels, self._witness.loss_name)[1], levels)
         is_expected = self._has_changes or bool(deviations.listed())
@@ -464,6 +505,7 @@ class Verifier:
         if not observation.await_devices():
             return
         series = self._witness.series[old.series]
+        self._is_before_edits &= old.series == 0  # any other loop may follow the savepoint's
         self._running_texts = [level.definition.text for level in levels if level.definition]
         with saving_quietly():
             new = StepRecord(old.series, old.passes, places.position_of(levels), 0,
@@ -506,7 +548,9 @@ class Verifier:
         return max((self._context.execution.optimizer_steps or self._passes).values(), default=0)
 
     def _describe_place(self, levels: list[Level]) -> StepLabel:
-        return StepLabel(self._count_steps(), progress.describe_counters(levels))
+        [(busiest, _)] = self._passes.most_common(1)
+        loop = "" if self._context.execution.optimizer_steps else self._inner_loops[busiest]
+        return StepLabel(self._count_steps(), progress.describe_counters(levels), loop)
 
     def _watch_loss(self, loss: float | None, levels: list[Level]) -> None:
         if not self._may_stop or not self._losses.shows_damage(loss):

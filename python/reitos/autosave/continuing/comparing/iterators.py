@@ -67,6 +67,8 @@ def sources(iterator: Any) -> list[Any]:
         return [source for inner in _arguments(iterator) for source in sources(inner)]
     if kinds.is_a(iterator, "itertools.product", "itertools.combinations", "itertools.permutations"):
         return [held for held in gc.get_referents(iterator) if type(held) is tuple][:1]  # its copy of the items
+    if kinds.is_a(iterator, "itertools.repeat"):
+        return [tuple(gc.get_referents(iterator)[-1:])]  # its item
     if kinds.package_of(type(iterator)) == "itertools":
         return [source for inner in gc.get_referents(iterator) if kinds.is_iterator(inner)
                 for source in sources(inner)]

@@ -1,7 +1,8 @@
 """Deals with libraries that have compiled functions, or cached their results, before their correction.
 
 If the user edits a function under `@functools.cache` or `@jax.jit`, the cache is cleared. Code that Numba,
-TensorFlow or TorchScript has compiled is not cleared, so a notice names the variables that hold it.
+TensorFlow or TorchScript has compiled is not cleared. If it is seen to call an edited function, a notebook's
+user must define it again. Otherwise a notice names the variables that hold it.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from typing import Any
 
 from reitos.autosave.continuing.corrections.draft import Draft
 from reitos.state.common.restored import abridged
+from reitos.state.frames import NotResumable
+from reitos.state.saving.effects import Walk
 from reitos.wording.messages import message
 
 # Their objects keep what they have compiled, including the functions that the compiled one calls.
@@ -30,17 +33,26 @@ def clear_traces() -> None:
         clear_caches()
 
 
-def refresh(draft: Draft, namespaces: list[dict[str, Any]], objects: list[Any]) -> None:
+def refresh(draft: Draft, namespaces: list[dict[str, Any]], objects: list[Any], can_redefine: bool) -> None:
     """Prepares to clear outdated caches, and adds a notice about compiled functions that stay.
 
     Call it if functions were edited. `objects` are all that the garbage collector tracks. torch.compile()
-    notices new code by itself.
+    notices new code by itself. If the user `can_redefine` a compiled function that would miss the edit, this
+    raises NotResumable.
     """
     for value in objects:
         if type(value) is CACHED and id(vars(value).get("__wrapped__")) in draft.edited_functions:
             draft.defer(value.cache_clear)
     draft.defer(clear_traces)
-    names = [name for namespace in namespaces for name, value in namespace.items()
-             if is_compiled(value) and not draft.has_bound(namespace, name)]
+    names = []
+    for namespace in namespaces:
+        for name, value in namespace.items():
+            if not is_compiled(value) or draft.has_bound(namespace, name):
+                continue
+            walk = Walk(namespace)
+            walk.value(getattr(value, "__wrapped__", None))
+            if can_redefine and walk.seen & draft.edited_functions:
+                raise NotResumable(message("compiled-keeps-code", name=name))
+            names.append(name)
     if names:
         draft.notes.append(message("compiled-before-edit", names=abridged(names)))

@@ -64,7 +64,6 @@ from reitos.state.frames import NotResumable
 from reitos.state.frames.definitions import LAMBDA
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.process import modules
-from reitos.wording.losses import code_of
 from reitos.wording.messages import message
 
 MODULE_WORDS = CHANGED_CODE, CHANGED_MODULES
@@ -127,6 +126,7 @@ class Corrections:
         self.set_up: verdicts.SetUpResult | None = None  # whoever runs the set-up sets it
         self.has_refused = False  # because of an edit
         self.applied: list[str] = []  # the names of what has changed
+        self.are_ahead = False  # no edited code runs before the outermost running loop has ended
 
     def require_unedited(self) -> None:
         """Raises NotResumable if the cell was edited. It replaces resume() for a savepoint without frames."""
@@ -158,6 +158,7 @@ class Corrections:
                 self._find_library_settings()
                 self._correct_objects(position)
         self.has_refused = False
+        self.are_ahead = not redefined and self._are_ahead(position)
         self.position = position
         return Resumption(position, self._constants, preambles)
 
@@ -285,6 +286,13 @@ class Corrections:
         for edit in review.find_edits_that_ran(self._draft, _running(position)):
             self._draft.unaccepted[edit] = (CHANGED_CODE,)
 
+    def _are_ahead(self, position: Position) -> bool:
+        """The review does not know what a module or an import does, or what other cells' functions call."""
+        draft = self._draft
+        if self.saved_modules or draft.has_imported or (draft.edited_functions and not self._host.is_script):
+            return False
+        return not review.find_edits_that_ran(draft, _running(position))
+
     def _find_library_settings(self) -> None:
         for line in self._draft.skipped:
             if setting := library_settings.find(line.statement, line.namespace):
@@ -307,7 +315,7 @@ class Corrections:
         self._name_functions(position, callers, {type(value).__qualname__ for value in objects})
         self.needs_setup |= self._policy is not Policy.NONE and self._may_change_set_up(position, callers)
         if draft.changed:
-            compiled.refresh(draft, list(namespaces.values()), objects)
+            compiled.refresh(draft, list(namespaces.values()), objects, self._policy is Policy.ALL)
 
     def _correct_generators(self, generators: list[Any]) -> None:
         """Raises LoadAgain if the first load has edited generators. The second load reports those left."""
@@ -348,10 +356,13 @@ class Corrections:
                 label = f"{'.'.join(name)}()"
                 if name[-1] == "__init__" and ".".join(name[:-1]) in kinds:
                     draft.late[label] = 0
+                    draft.callable_again.add(label)
                 elif len(name) == 1 and name[0] not in running:
                     has_finished = callers.has_finished(code, revision)
                     if has_finished and not revision.edits_only_inner_functions(code):
                         draft.late[label] = 0
+                    if not self._host.is_script:  # a later cell may call it, or may have done so
+                        draft.callable_again.add(label)
                 if revision.namespace.get("__name__") in MAIN_MODULES:
                     draft.changed.append(label)
 
@@ -403,13 +414,7 @@ class Corrections:
             if not is_built and not changes.has(Verdict.REFUSED):
                 self.has_refused = True
                 raise NotResumable(message("new-line-passed", statement=text, name=name))
-        lines = verdicts.lines(draft, self.set_up, self.accepting_words())
-        if futile := [line.name for line in lines if code_of(line.note) == "edit-without-effect"]:
-            draft.changed = [name for name in draft.changed if name not in futile]
-            draft.notes.append(message("edits-without-effect", edits=", ".join(futile)))
-        if futile and self._policy is Policy.ALL and self.set_up is None:
-            draft.notes.append(message("how-to-change-value"))
-        for line in lines:
+        for line in verdicts.lines(draft, self.set_up, self.accepting_words()):
             changes.add(line)
         name = "the script" if self._host.is_script else "the cell"  # it gets a new number when it continues
         changed_lines.add(changes, name, self.saved_source, self.source)

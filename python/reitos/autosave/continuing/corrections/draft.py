@@ -24,7 +24,7 @@ from reitos.autosave.continuing.corrections.revision import Revision
 from reitos.autosave.planning.changes import Change
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable, definitions
-from reitos.wording.messages import in_file, message
+from reitos.wording.messages import message
 
 ABSENT = object()  # stands for a variable or value that does not exist
 NEVER = -1  # the depth of an edit that neither the set-up nor a later iteration runs
@@ -67,6 +67,7 @@ class Draft:
         self.changed: list[str] = []  # what to name as changed, such as "train()"
         self.depth = 0  # the running loops of the frames that were corrected so far
         self.late: dict[str, int] = {}  # edits to lines that are behind, each with its depth or NEVER
+        self.callable_again: set[str] = set()  # the late edits to functions that a later call would run
         self.constants: list[str] = []  # edits that `takes_constants` has taken
         self.unaccepted: dict[str, tuple[str, ...]] = {}  # edits that need consent, with the words that give it
         self.unbound: dict[str, str] = {}  # needed variables that only a late edit assigns, with that edit
@@ -82,6 +83,7 @@ class Draft:
         self.notes: list[str] = []
         self.edits_that_ran: list[str] = []  # to lines of the running frames
         self.edited_names: dict[str, str] = {}  # definitions and imports that run again, with their lines
+        self.has_imported = False  # a new or edited import runs before the frames continue
         self.lines_that_ran: list[edits.Line] = []
         self.superseded: set[int] = set()  # id() of functions that get replaced, and of their closure cells
         self.present: dict[int, types.FunctionType] = {}  # by id() of an old function: a later cell's version
@@ -124,8 +126,7 @@ class Draft:
         try:
             exec(definitions.compile_quietly(ast.Module([statement], []), like), namespace)  # noqa: S102
         except (Exception, SystemExit) as error:
-            raise NotResumable(message("correction-raised", statement=edits.quote(statement),
-                                       where=where or in_file("", like.co_filename),
+            raise NotResumable(message("correction-raised", statement=edits.quote(statement), where=where,
                                        error=text_of(error))) from error
         finally:
             for name in namespace.keys() | before.keys():

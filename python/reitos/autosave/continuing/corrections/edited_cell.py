@@ -8,12 +8,12 @@ applies. An *entry* is a cell of the notebook file, and `autosave` describes the
 from __future__ import annotations
 
 import contextlib
-import datetime
 import re
 from typing import Any
 
 from reitos.autosave.records import command
 from reitos.autosave.records.command import Command
+from reitos.autosave.records.history import started_at
 from reitos.autosave.saving.timeline.savepoints import Ask, Autosave
 from reitos.state.daemon.link import Refusal
 from reitos.state.restoring.notebook_cells import Entry, NotebookCells, source_of
@@ -51,9 +51,9 @@ def _from_notebook(autosave: Autosave, notebook: NotebookCells, ask: Ask) -> str
 
     A file that is older than the run is ignored, because it may have an older text of the cell.
     """
-    started = ask("show", version=autosave.version)[0]["started"].replace("Z", "+00:00")
+    started = started_at(ask("show", version=autosave.version)[0])
     with contextlib.suppress(Refusal):  # there is no notebook file
-        entries = notebook.read_if_newer(datetime.datetime.fromisoformat(started).timestamp())
+        entries = notebook.read_if_newer(started)
         entry = _identify(autosave, entries)
         if entry:
             return str(entry["source"])

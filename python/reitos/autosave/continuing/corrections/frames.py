@@ -111,18 +111,19 @@ class CorrectedFrame:
         self._old = old
         self._draft = draft
         self._where = f" of {code.co_name}()"
+        self._line_where = in_file(self._where, code.co_filename)
         self._was = definitions.from_text(old["function"].__code__, old["text"])
         self._definition = definitions.find(code)
 
         body = self._definition.body
-        point = relocate(self._was.body, old["point"], body, in_file(self._where, code.co_filename))
+        point = relocate(self._was.body, old["point"], body, self._line_where)
         self._live = frame_reader.live_at(body, point)
         self._values = values_of(old)
         self._compare_signatures(callers)
 
         lost = self._find_lost()
         bound = dict.fromkeys(lost, ABSENT) | self._values
-        edit = FrameEdit(self._was.body, old["point"], body, point, self._where, bound)
+        edit = FrameEdit(self._was.body, old["point"], body, point, self._where, self._line_where, bound)
         statements = edit.select(draft, old["function"].__globals__)
         self._values |= edit.inherited
         edit.report_call(draft, len(callers) + 1)
@@ -140,7 +141,7 @@ class CorrectedFrame:
         draft.overwritten += overwritten.lines(edit, frame)
         collected.report(edit, frame, draft)
         self.new_lines = edit.new_lines
-        draft.last_steps += [NewLine(statement, self._where, frame).run for statement in self.new_lines]
+        draft.last_steps += [NewLine(statement, self._line_where, frame).run for statement in self.new_lines]
 
     def _build_frame(self, code: types.CodeType, point: Point, cells: dict[str, types.CellType],
                      assigned: set[str]) -> SavedFunction:
@@ -163,6 +164,9 @@ class CorrectedFrame:
         live = frame_reader.live_at(self._was.body, self._old["point"])
         return set(self._was.variables) - live - self._values.keys()
 
+    def _quote_definition(self) -> str:
+        return in_file(edits.quote(self._definition.node), self._definition.code.co_filename)
+
     def _compare_signatures(self, callers: list[SavedFunction]) -> None:
         """Reports an edited signature to the draft, and gives each new parameter its default.
 
@@ -173,7 +177,7 @@ class CorrectedFrame:
         old_node = self._was.node
         if ast.dump(node.args) == ast.dump(old_node.args):
             return
-        text = edits.quote(node)
+        text = self._quote_definition()
         self._draft.edits_that_ran.append(text)
         defaults = functions.default_expressions(node)
         old_defaults = functions.default_expressions(old_node)
@@ -200,7 +204,7 @@ class CorrectedFrame:
             return functions.evaluate_default(name, expression, self._definition.code, revision, running)
         except default_scope.Gone as gone:
             raise NotResumable(message("definition-not-corrected",
-                                       definition=edits.quote(self._definition.node), why=gone)) from None
+                                       definition=self._quote_definition(), why=gone)) from None
 
     def _is_rebuilt(self, node: edits.Definition) -> bool:
         """Returns whether an inner `def` must run again: it reads other variables, or its function is lost."""
@@ -217,7 +221,7 @@ class CorrectedFrame:
         names = [node for node in ast.walk(self._definition.node) if isinstance(node, ast.Name)]
         uses = [node.lineno for node in names if node.id == name and not isinstance(node.ctx, ast.Store)]
         raise NotResumable(message("local-not-saved", line=max(uses, default=self._definition.node.lineno),
-                                   where=in_file(self._where, self._definition.code.co_filename), name=name))
+                                   where=self._line_where, name=name))
 
     def _cells(self, callers: list[SavedFunction]) -> dict[str, types.CellType]:
         """Returns the new frame's cells. Existing cells are kept, because closures share them.

@@ -71,16 +71,19 @@ def _read_later(body: Body, point: Point) -> set[str]:
 
 
 class FrameEdit:
-    """The edit of one frame's code. `where` completes "line 3", as " of train()" does.
+    """The edit of one frame's code. `where` completes a variable's name, as " of train()" does.
+
+    `line_where` completes "line 3", and also names the file if there is one.
 
     `values` has the frame's variables, with ABSENT for those that the savepoint has left out.
     """
 
-    def __init__(self, old: Body, old_point: Point, new: Body, point: Point, where: str,
+    def __init__(self, old: Body, old_point: Point, new: Body, point: Point, where: str, line_where: str,
                  values: dict[str, Any], repeats_call: bool = False) -> None:
         self.old = Regions(old, old_point, repeats_call)
         self.new = Regions(new, point, repeats_call)
         self.where = where
+        self._line_where = line_where
         self._body = new
         self._point = point
         self._old_node = old.paths[old_point[1]][-1]
@@ -91,6 +94,9 @@ class FrameEdit:
         self.new_lines: list[ast.stmt] = []  # and the assignments of the other new variables
         self._passed = edits.compare(self.old.passed, self.new.passed)
         self._repeating = edits.compare(self.old.repeating, self.new.repeating)
+
+    def _quote(self, node: ast.AST) -> str:
+        return edits.quote(node) + self._line_where
 
     def changes_the_rest(self) -> bool:
         """Returns whether a line that is still to run was edited."""
@@ -115,7 +121,7 @@ class FrameEdit:
             return
         if ast.dump(old) != ast.dump(new):
             statement = [node for node in path if isinstance(node, ast.stmt)][-1]
-            text = edits.quote(statement) + self.where
+            text = self._quote(statement)
             draft.calls.append(EditedCall(old, new, callee, text))
             if edits.without_lambdas(old) != edits.without_lambdas(new):
                 draft.late[text] = draft.depth
@@ -198,7 +204,7 @@ class FrameEdit:
                 note = message("variable-left-behind", names=abridged(sorted(lines)))
             else:
                 self.inherited[heir] = self._values[name]
-                note = message("variable-renamed", statement=edits.quote(lines[heir].node), name=name)
+                note = message("variable-renamed", statement=self._quote(lines[heir].node), name=name)
             draft.doubts[name + self.where] = note
 
     def select(self, draft: Draft, namespace: dict[str, Any]) -> list[ast.stmt]:
@@ -212,12 +218,13 @@ class FrameEdit:
         selected: list[ast.stmt] = []
         for line in self._passed.written + self._repeating.written:
             node = line.node
-            text = edits.quote(node) + self.where
+            text = self._quote(node)
             added = self._added_by(line)
             if added and added <= self.inherited.keys():
                 continue
             if isinstance(node, Import) and line.is_certain:
                 selected.append(node)
+                draft.has_imported = True
                 for name, origin in _origins([line]).items():
                     if name in self._values and old_origins.get(name) != origin:
                         draft.edited_names[name] = text
@@ -247,7 +254,7 @@ class FrameEdit:
         for line in self._passed.removed + self._repeating.removed:
             if isinstance(line.node, Import | Definition):
                 continue
-            text = f"the removed {edits.quote(line.node)}{self.where}"
+            text = f"the removed {self._quote(line.node)}"
             draft.edits_that_ran.append(text)
             if line.is_behind:
                 draft.late[text] = draft.depth + line.loops
@@ -259,7 +266,7 @@ class FrameEdit:
 
     def _skip(self, line: Line, draft: Draft) -> None:
         """Reports an edited line that does not run now, and those of its variables that are needed."""
-        text = edits.quote(line.node) + self.where
+        text = self._quote(line.node)
         has_passed = line in self.new.passed
         draft.edits_that_ran.append(text)
         is_in_lambda = edits.without_lambdas(line.node) in self._old_forms()

@@ -15,6 +15,7 @@ import ast
 import contextlib
 import functools
 import inspect
+import sys
 import types
 from collections.abc import Iterator
 from typing import Any
@@ -24,7 +25,7 @@ from reitos.autosave.continuing.corrections.draft import ABSENT, Draft
 from reitos.autosave.continuing.corrections.functions import is_plain
 from reitos.autosave.continuing.corrections.revision import Revision, Source
 from reitos.state.frames import NotResumable
-from reitos.wording.messages import message
+from reitos.wording.messages import in_file, message
 
 WRAPPERS_MAX = 32
 # What Python and dataclasses derive from the body of a class.
@@ -116,7 +117,8 @@ def _require_same_structure(old: type, new: type, old_node: ast.ClassDef | None,
     if old_node is not None and new_node is not None:
         is_same &= _header(old_node) == _header(new_node)
     if not is_same:
-        line = f" on line {new_node.lineno}" if new_node else ""
+        file = getattr(sys.modules.get(old.__module__), "__file__", None) or ""
+        line = in_file(f" on line {new_node.lineno}", file) if new_node else ""
         raise NotResumable(message("class-layout-changed", name=old.__name__, where=line))
 
 

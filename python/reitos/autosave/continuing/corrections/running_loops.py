@@ -109,6 +109,8 @@ def progress_of(iterator: Any) -> int | None:
     """Returns a number that grows by one with each item taken, or None if the iterator does not show one."""
     if type(iterator) is enumerate:
         return int(iterator.__reduce__()[1][1])
+    if type(iterator) is zip:
+        return next(map(progress_of, iterator.__reduce__()[1]), None)
     if type(iterator) in INDEXED_ITERATORS:
         return next(iter(iterator.__reduce__()[2:]), None)
     if type(iterator) is RANGE_ITERATOR:

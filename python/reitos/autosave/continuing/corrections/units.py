@@ -83,6 +83,7 @@ class Correction:
         self._new = new
         self._namespace = namespace
         self._where = where
+        self._line_where = where or in_file("", new.code.co_filename)  # a script has a file, a cell has none
         self._draft = draft
         self._revision = Revision(namespace, old.source, new.source)
         draft.revisions.append(self._revision)
@@ -119,7 +120,7 @@ class Correction:
         """
         name = statement.name if isinstance(statement, edits.Definition) else ""
         old = self._namespace.get(name, ABSENT)
-        self._draft.run(statement, self._namespace, self._new.code, self._where)
+        self._draft.run(statement, self._namespace, self._new.code, self._line_where)
         if old is not ABSENT:
             adopter = Redefinitions(self._draft, self._namespace, is_later)
             adopter.adopt(name, old, self._namespace[name], old_statement, statement)
@@ -140,13 +141,14 @@ class Correction:
         """
         old = Body(self._old.tree.body)
         new = Body(self._new.tree.body)
-        new_point = frames.relocate(old, point, new, self._where or in_file("", self._new.code.co_filename))
-        edit = FrameEdit(old, point, new, new_point, self._where, self._namespace, repeats_call)
+        new_point = frames.relocate(old, point, new, self._line_where)
+        edit = FrameEdit(old, point, new, new_point, self._where, self._line_where, self._namespace,
+                         repeats_call)
         selected = edit.select(self._draft, self._namespace)
         frame = scopes.Frame(scopes.TOP_LEVEL, self._namespace, self._namespace, stack=stack)
         self._draft.overwritten += overwritten.lines(edit, frame)
         collected.report(edit, frame, self._draft)
-        self._draft.last_steps += [NewLine(each, self._where, frame).run for each in edit.new_lines]
+        self._draft.last_steps += [NewLine(each, self._line_where, frame).run for each in edit.new_lines]
         for statement in filter(edit.is_constant, edit.new_lines):  # an edited definition may read it
             selected.append(statement)
             for name in set(edits.bindings(statement)) - edit.inherited.keys():

@@ -3,14 +3,15 @@
 Code that is still to run is certain. A *late* edit, to a line that the running call or iteration has passed,
 needs consent, and its note says what becomes of it. A script or batch notebook also needs consent for an edit
 to code that may have run, because its file may hold another experiment by now. A late edit is certain if only
-the set-up runs that code, and was seen to build the same values with it.
+the set-up runs that code, and was seen to build the same values with it. It is refused if neither the set-up
+nor a later iteration or call can give it an effect.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from reitos.autosave.continuing.corrections.draft import Draft
+from reitos.autosave.continuing.corrections.draft import NEVER, Draft
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.wording.messages import message
 
@@ -23,19 +24,25 @@ class SetUpResult:
     has_changes: bool
 
 
-def _describe_late(depth: int, set_up: SetUpResult | None) -> str:
-    if set_up and set_up.has_changes and 0 <= depth <= set_up.depth:
-        return message("edit-through-set-up")
-    if depth > 0:
-        return message("edit-from-next-iteration")
-    return message("edit-without-effect")
-
-
 def _is_harmless(text: str, depth: int, set_up: SetUpResult | None) -> bool:
     """Returns whether a late edit was seen to change nothing, and cannot reach the loop either."""
     if set_up is None or set_up.has_changes:
         return False
     return depth == 0 and not text.endswith(".__init__()")  # the loop may create further instances
+
+
+def _judge_late(text: str, draft: Draft, set_up: SetUpResult | None) -> tuple[Verdict, str]:
+    """Returns the verdict and the note for a late edit."""
+    depth = draft.late[text]
+    if _is_harmless(text, depth, set_up):
+        return Verdict.CERTAIN, message("edit-without-effect")
+    if set_up and set_up.has_changes and 0 <= depth <= set_up.depth:
+        return Verdict.CONFIRM, message("edit-through-set-up")
+    if depth > 0:
+        return Verdict.CONFIRM, message("edit-from-next-iteration")
+    if depth == NEVER or text in draft.callable_again:
+        return Verdict.CONFIRM, message("edit-from-next-call")
+    return Verdict.REFUSED, message("edit-cannot-apply")
 
 
 def lines(draft: Draft, set_up: SetUpResult | None, words: tuple[str, ...]) -> list[Change]:
@@ -44,9 +51,9 @@ def lines(draft: Draft, set_up: SetUpResult | None, words: tuple[str, ...]) -> l
     for name, own_words in draft.unaccepted.items():
         note = message("edit-may-have-run", what=name)
         found.append(Change(Kind.CODE, name, Verdict.CONFIRM, note=note, words=own_words))
-    for text, depth in draft.late.items():
-        verdict = Verdict.CERTAIN if _is_harmless(text, depth, set_up) else Verdict.CONFIRM
-        found.append(Change(Kind.CODE, text, verdict, note=_describe_late(depth, set_up), words=words))
+    for text in draft.late:
+        verdict, why = _judge_late(text, draft, set_up)
+        found.append(Change(Kind.CODE, text, verdict, note=why, words=words))
     for text in draft.constants:
         note = message("value-applies-from-savepoint", statement=text)
         found.append(Change(Kind.CODE, text, Verdict.CONFIRM, note=note, words=words))

@@ -74,6 +74,11 @@ class FirstStart:
         self._has_arrived = False
         self.notices: list[str] = []  # complete once the files have returned
 
+    @property
+    def known(self) -> list[str]:
+        """The paths that any rank has written. It is complete after enter()."""
+        return self._outputs.known
+
     # ---- before the set-up ----
 
     def recover(self) -> None:

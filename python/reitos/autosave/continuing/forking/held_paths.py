@@ -2,7 +2,7 @@
 
 The plan changes what the set-up has built. This changes what the loop has derived from it, such as the path of
 the best checkpoint or a list of checkpoints to delete. A path in native code or within a longer text stays, and
-fork_guard.py stops a write to it.
+fork_guard.py stops a write to it and names a read.
 """
 
 from __future__ import annotations
@@ -108,6 +108,10 @@ class HeldPaths:
                 self._visit(holder.__closure__)
         elif type(holder) is types.MethodType:
             self._visit(holder.__self__)
+        elif is_a(holder, type) and is_own(holder):
+            for name, value in vars(holder).items():
+                if (new := self._visit(value)) is not value:
+                    setattr(holder, name, new)
         elif _may_hold_paths(holder):
             self._update_items(holder)
             with contextlib.suppress(AttributeError):  # it has no attributes

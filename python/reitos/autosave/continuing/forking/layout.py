@@ -12,6 +12,7 @@ Nothing that exists is ever replaced. If creating the files fails, those that we
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import os
 import re
@@ -29,11 +30,12 @@ from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, walk
 from reitos.autosave.files.views.overlay import checksum_of
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.autosave.records.fork_point import ForkPoint
-from reitos.state.common.ignored_paths import is_incidental
+from reitos.state.common.ignored_paths import is_cached_data, is_incidental
 from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
 STAMP = re.compile(r"[0-9a-f][0-9a-f_:T.-]{4,}[0-9a-f]")  # a time, or a random ID
+DIGITS = re.compile(r"\d+")
 
 
 def list_files(paths: Collection[str]) -> str:
@@ -129,6 +131,7 @@ class Layout:
         guard = ForkGuard(self._point.name, [], created, self._own, self._point.own_name, self._point.logs)
         paths = outputs.union(filter(_is_scratch, self._saved.list_earlier()))
         guard.files = sorted(path for path in paths if not os.path.isdir(path) and not guard.is_originals(path))
+        guard.shared = [path for path in guard.files if path not in self.moved]
         return guard
 
     def _is_output_folder(self, path: str, outputs: set[str]) -> bool:
@@ -142,7 +145,8 @@ class Layout:
         if any(is_below(path, own) and not is_below(folder, own)
                for folder, own in zip(self._folders, self._own, strict=True)):
             return False
-        return self._is_output(path) and (self._is_made(path) or path in self._folders)
+        is_needed = self._is_output(path) or is_cached_data(path)  # as in `out/.cache`
+        return is_needed and (self._is_made(path) or path in self._folders)
 
     def _list_set_up_paths(self, path: str) -> list[str]:
         """Returns the paths under which the control may have written this file of the original."""
@@ -271,6 +275,12 @@ class Layout:
             targets = [self.moved[path] for path in renamed]
             yield Change(Kind.FILE, "outputs", Verdict.CERTAIN, old=list_files(renamed),
                          new=list_files(targets), note=message("fork-copies-files"))
+        series = collections.Counter(DIGITS.sub("", path) for path in self.copies)
+        doubtful = [self.moved[path] for path in self.copies
+                    if self._moves.is_guess(path, series[DIGITS.sub("", path)] > 1)]
+        if doubtful:
+            note = message("fork-guesses-names", files=list_files(doubtful))
+            yield Change(Kind.FILE, "outputs", Verdict.CONFIRM, note=note, notice=note)
 
     # ---- creating ----
 

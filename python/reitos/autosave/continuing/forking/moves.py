@@ -91,6 +91,18 @@ class Moves:
             return start + rest
         return start + os.sep.join(map(self._rename, rest.split(os.sep)))
 
+    def is_guess(self, path: str, is_numbered: bool) -> bool:
+        """Returns whether the file's name has a changed value, which may or may not stand for that setting.
+
+        With `is_numbered`, other files differ from it only in their numbers, so a whole one is a counter.
+        """
+        name = os.path.basename(self._split(path)[1])
+        if self.find(path) in self._expected or self._is_spelled_out(name):
+            return False
+        if is_numbered:
+            return self._rename(name) != name
+        return any(re.search(_match_value(old), name) for old, _ in self._texts)
+
     def respell(self, text: str, target: str) -> str:
         """Returns `target` as the fork's settings would spell it, if `text` is the original's spelling."""
         for old, new in self._texts:

@@ -15,12 +15,8 @@ from typing import Any
 
 from reitos.analysis.names import instructions
 from reitos.autosave.continuing.comparing import kinds
-from reitos.state.common.reflection import cell_content, is_a
+from reitos.state.common.reflection import closure_values, is_a
 from reitos.state.objects import attributes
-
-
-def _closure_values(function: types.FunctionType) -> list[object]:
-    return [value for cell in function.__closure__ or () for value in cell_content(cell)]
 
 
 def has_closure_state(value: object) -> bool:
@@ -30,7 +26,7 @@ def has_closure_state(value: object) -> bool:
     """
     if type(value) is not types.FunctionType or not value.__closure__:
         return False
-    if any(type(each) in (list, dict, set) for each in _closure_values(value)):
+    if any(type(each) in (list, dict, set) for each in closure_values(value)):
         return True
     code = value.__code__
     return any(step == "STORE_DEREF" and name in code.co_freevars for step, name in instructions(code))
@@ -44,7 +40,7 @@ def _has_definition(name: str, value: Any) -> bool:
     if not kinds.is_immutable(value):  # a decorator may have returned an object
         candidates = [attributes.instance_dict(value).get("__wrapped__")]
     elif type(value) is types.FunctionType:  # or a function that has the original in its closure
-        candidates += _closure_values(value)
+        candidates += closure_values(value)
     return any(type(each) is types.FunctionType and (each.__module__, each.__qualname__) == ("__main__", name)
                for each in candidates)
 

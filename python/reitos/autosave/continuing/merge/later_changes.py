@@ -65,7 +65,7 @@ class LaterChanges:
         self.head: int = 0 if lineage else self.savepoint["parent"] or 0
         self.history = History(self.head)
         self.present: Present | None = None  # until merge() frees its variables
-        self._process = ProcessMerge()
+        self.process = ProcessMerge()
         self.global_settings = fields.global_settings()  # as they were before the load
         self._edits: list[Callable[[], object]] = []
         self._code: LoopCode | None = None
@@ -233,9 +233,9 @@ class LaterChanges:
         variables.refresh(self._checkout.saver.variables())
 
     def _apply_process(self, step: Cells, stored: Stored) -> None:
-        self._process.apply(stored.process(step.base), stored.process(step.end))
+        self.process.apply(stored.process(step.base), stored.process(step.end))
         if any(map(history.has_used_generator, step.executed())):
-            self._process.conflicts.append("the random generators")
+            self.process.conflicts.append("the random generators")
 
     def commit(self) -> None:
         """Makes the kept present objects refer to the savepoint's, and completes `notes` and `applied`."""
@@ -243,7 +243,7 @@ class LaterChanges:
             self._edits.pop()()
         self._note_kept()
         self._note_conflicts()
-        self.notes += self.outcome.notes + self._process.notes
+        self.notes += self.outcome.notes + self.process.notes
         self.outcome = Outcome()  # it holds the values that were replaced
 
     def _note_kept(self) -> None:
@@ -255,7 +255,7 @@ class LaterChanges:
                 name = f"del {name}"
             if change.path not in self.explained:
                 names.append(name)
-        names += self._process.kept
+        names += self.process.kept
         names += (name for name in self.outcome.added if not inspect.ismodule(self._host.namespace.get(name)))
         names = list(dict.fromkeys(names))
         if names:
@@ -267,7 +267,7 @@ class LaterChanges:
     def _note_conflicts(self) -> None:
         """Adds a note on what stays as saved, incidental conflicts last. A variable stands for its fields."""
         outcome = self.outcome
-        paths = [*outcome.conflicts, *map(FieldPath, sorted(outcome.diverged) + self._process.conflicts)]
+        paths = [*outcome.conflicts, *map(FieldPath, sorted(outcome.diverged) + self.process.conflicts)]
         paths.sort(key=lambda path: path in outcome.incidental)
         names = {path.label(): path.variable for path in paths if path not in self.explained}
         outermost = [name for name, variable in names.items() if name == variable or variable not in names]

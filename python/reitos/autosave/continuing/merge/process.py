@@ -25,6 +25,7 @@ PARTS = {"path": "sys.path", "elsewhere": "", "folder": "the working directory",
          "torch_options": "PyTorch options", "jax": "JAX options", "ipython": "", "warnings": "", "logging": "",
          "decimal": "the decimal context", "interpreter": "the recursion limit", "process": "process limits",
          "excluded": "", "included": "", "kept": ""}  # without a label: imports change it too, or it is ours
+RESULT_PARTS = "folder", "numpy_options", "pandas_options", "sklearn", "torch_options", "jax", "decimal"
 COUNTERS = "next hook"  # among PyTorch's options: it must pass the hooks of both states
 
 
@@ -33,6 +34,15 @@ def _variables(state: dict[str, Any]) -> dict[str, object]:
     saved = state.get("environment", {})
     return {**dict.fromkeys([*saved.get("removed", ()), *saved.get("secret", ())]), **saved.get("held", {}),
             **saved.get("changed", {})}
+
+
+def list_settings(state: dict[str, Any], code: str) -> dict[str, object]:
+    """Returns the settings that may change a run's results, by the labels in ProcessMerge.kept.
+
+    An environment variable counts if the code names it. Libraries set others when they are imported or used.
+    """
+    settings = {f"os.environ[{name!r}]": [value] for name, value in _variables(state).items() if name in code}
+    return settings | {PARTS[part]: state.get(part) for part in RESULT_PARTS}
 
 
 def note_reset(entry: Any, notes: list[str]) -> None:

@@ -23,6 +23,7 @@ from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import counted
 from reitos.state.frames import NotResumable
+from reitos.state.frames.syntax import called_name
 from reitos.wording.messages import message
 
 # All that a direct edit can call, so that trying it has no effect outside its variable.
@@ -108,7 +109,7 @@ def _calls_only_builtins(statement: Statement, namespace: dict[str, Any]) -> boo
             receiver = paths.from_target(call.func.value)
             if receiver is None or type(receiver.read(namespace)) not in (list, dict, set):
                 return False
-        elif statements.called_name(call) not in PURE_BUILTINS:
+        elif called_name(call) not in PURE_BUILTINS:
             return False
     return True
 

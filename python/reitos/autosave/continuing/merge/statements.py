@@ -14,7 +14,7 @@ from typing import Any
 from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.merge.loop_code import parse, source_of, stored_by
 from reitos.state.common.host import Host
-from reitos.state.frames.syntax import walk_scope
+from reitos.state.frames.syntax import called_name, walk_scope
 
 Path = tuple[str, ...]
 
@@ -46,11 +46,6 @@ def overlap(first: Iterable[Path], second: Iterable[Path]) -> bool:
     """Returns whether a path of either set may lie inside one of the other."""
     return any(all(a == b or ANY in (a, b) for a, b in zip(one, other, strict=False))
                for one in first for other in second)
-
-
-def called_name(call: ast.Call) -> str:
-    """Returns the name of the called function or method, or "" if it has none."""
-    return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
 
 
 def _evaluated_parts(node: ast.AST) -> Iterable[ast.AST]:
@@ -111,6 +106,15 @@ class Statement:
     def names(self) -> set[str]:
         """The variables that must exist before it runs."""
         return variables_in(self.reads) | (variables_in(self.stores) - self.binds)
+
+    @property
+    def only_sets(self) -> bool:
+        """Whether it is a definition, or sets values without using any other, as `rate /= 2` does."""
+        if self.is_code:
+            return True
+        if self.calls or not isinstance(self.node, (ast.Assign, ast.AnnAssign, ast.AugAssign, ast.Delete)):
+            return False
+        return variables_in(self.reads) <= variables_in(self.stores)
 
 
 def variables_in(paths: Iterable[Path]) -> set[str]:

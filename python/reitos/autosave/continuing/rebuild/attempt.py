@@ -53,7 +53,7 @@ from reitos.autosave.walk import graph, loading
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing
 from reitos.autosave.walk.pairs import Mismatch
-from reitos.state.common import continue_options, deviations, names
+from reitos.state.common import continue_options, deviations, names, native_files
 from reitos.state.common.quiet_warnings import saving_quietly
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT
@@ -64,6 +64,7 @@ from reitos.state.frames import definitions, frame_reader
 from reitos.state.frames.syntax import Body
 from reitos.state.objects import generators, load_notes, restored_threads
 from reitos.state.process import ambient, modules
+from reitos.state.pytorch import autograd
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message, reason_of
 
@@ -100,12 +101,13 @@ class Attempt:
         self._cell = cell
         self._command = command
         self._pid = os.getpid()
+        self._lineage: str | None = None  # of the savepoint, if it is another rank's
         # A savepoint takes its changes by being restored or, if it has gaps, rebuilt. The floor takes them once
         # that has failed, which it has not if feeders have put the floor first.
         self._is_floor_last = autosave.trains and not (autosave.gaps and autosave.gaps.feeders)
         takes_changes = self._is_floor_last if ways.is_floor(command.rebuilds_because) else autosave.gaps
         if not takes_changes or cell.ranks or continue_options.AS_SAVED in continue_options.chosen():
-            corrections = None
+            corrections = corrections if autosave.resize else None
         self._corrections = corrections
         self._changes: Changes | None = None  # if the attempt can take any
         self._is_edited = cell.source != autosave.source
@@ -124,9 +126,13 @@ class Attempt:
         self._verifier: Verifier
 
     @contextlib.contextmanager
-    def _image(self) -> Iterator[list[int]]:
-        """Yields the descriptors of the savepoint's image and of its packs. Raises Refusal and Closed."""
-        image = self._checkout.saver.ask("checkout", version=self._autosave.version, here=None, lineage=None)[1]
+    def _image(self, other: tuple[str | None, int] | None = None) -> Iterator[list[int]]:
+        """Yields the descriptors of the savepoint's image and of its packs. Raises Refusal and Closed.
+
+        `other` is the lineage and the version of another savepoint to take instead.
+        """
+        lineage, version = other or (self._lineage, self._autosave.version)
+        image = self._checkout.saver.ask("checkout", version=version, here=None, lineage=lineage)[1]
         try:
             if not image:
                 raise Refusal("the daemon sent no state")
@@ -150,19 +156,14 @@ class Attempt:
         plan = ChangePlan(autosave.version, autosave.where)
         file_guard.check_exactness(plan, autosave.caveat)
         file_guard.check_exactness(plan, autosave.gaps and ways.describe_losses(autosave.gaps))
-        file_guard.check_newer_work(plan, cell.execution, autosave)
+        file_guard.check_newer_work(plan, cell, autosave)
         self._read_outline()
         assert self._running.written is not None
         self._outputs = FirstStart(cell.files, self._running.written, cell.execution.gather)
         if not self._command.dry_run:
             self._outputs.recover()
         self._check(plan)
-        self._verifier = Verifier(cell.context, autosave, cell.witness.store, cell.witness.report,
-                                  cell.stop_at_boundary)
-        if self._floor:
-            self._follower = FloorFollower(self._steps, cell.code, self, self._floor)
-        else:
-            self._follower = Follower(self._steps, cell.code, self)
+        self._follower = self._start_following()
         self._outputs.enter()
         cell.resumption = self
         cell.rebuilding.begin_set_up(why, self.give_up)
@@ -171,6 +172,14 @@ class Attempt:
         if cells:
             self._notes.append(message("earlier-cells-ran", cells=ways.describe_cells(cells)))
         cell.host.timer.call_soon(cell.host.timer.call_later, POLL_S, self._on_timer)
+
+    def _start_following(self) -> Follower:
+        cell = self._cell
+        self._verifier = Verifier(cell.context, self._autosave, cell.witness.store, cell.witness.report,
+                                  cell.stop_at_boundary)
+        if self._floor:
+            return FloorFollower(self._steps, cell.code, self, self._floor)
+        return Follower(self._steps, cell.code, self)
 
     def _take_floor(self) -> None:
         # An iterator may issue collectives, so all ranks must take the same items. Their meeting has a limit.
@@ -202,7 +211,7 @@ class Attempt:
     def _check(self, plan: ChangePlan) -> None:
         """Raises NotResumable if the run cannot continue with its present inputs and outputs."""
         cell = self._cell
-        file_guard.check_outputs(plan, cell, self._running.written, False)
+        file_guard.check_outputs(plan, cell, self._autosave, self._running.written, False)
         inputs = cell.inputs.draft(self._running.inputs, self._running.written, plan, cell.execution.gather)
         self._edits = [each for each in plan.changes if not each.is_unavoidable]
         changed = [each.name for each in self._edits if inputs or each.verdict is not Verdict.CERTAIN]
@@ -285,8 +294,11 @@ class Attempt:
         if not isinstance(saved, graph.Call):
             return None
         function = loading.build(saved.function, {})
-        if function is generators.restore_combinator and loading.build(saved.args[0], {}) is enumerate:
+        kind = loading.build(saved.args[0], {}) if function is generators.restore_combinator else None
+        if kind is enumerate:
             return int(saved.args[1][1])
+        if kind is zip:
+            return self._find_progress(saved.args[1][0])
         if function is not iter:
             return None
         if type(saved.args[0]) in (list, tuple):
@@ -303,8 +315,8 @@ class Attempt:
                 self._floor.advance_all(levels)
             elif stop is None and counts and gaps and gaps.feeders:
                 advance_feeder(levels[-1], self._steps[-1].stack, counts[-1])
-            with saving_quietly(), restored_threads.deferred():
-                return self._load(levels, stop, is_last or self._floor is not None)
+            with contextlib.ExitStack() as afterwards, saving_quietly(), restored_threads.deferred():
+                return self._load(levels, stop, is_last or self._floor is not None, afterwards)
         except NotResumable as error:
             if self.may_take_floor and stop is None and not self._floor:
                 self._cell.rebuilding.reason = message("only-floor", why=error)
@@ -315,7 +327,8 @@ class Attempt:
             self._cell.notices.log_error("cannot load a savepoint into the set-up's objects")
             self.give_up(message("load-raised", error=text_of(error)), is_load_failure=True)
 
-    def _load(self, levels: list[Level], stop: ast.stmt | None, is_last: bool) -> bool:
+    def _load(self, levels: list[Level], stop: ast.stmt | None, is_last: bool,
+              afterwards: contextlib.ExitStack) -> bool:
         """Returns False, and has changed nothing, if the set-up is to go on."""
         cell, namespace = self._cell, self._cell.namespace
         # This notes what the set-up has replaced in libraries. A saved name stands for the original.
@@ -332,7 +345,7 @@ class Attempt:
         points = [step.point for step in self._steps]
         pairing = Pairing(saved)
         if self._floor:
-            pairing = FloorPairing(saved)
+            pairing = FloorPairing(saved, levels)
             if not self._is_edited:
                 points = cut_to_running(stored, levels)
             elif [level.point for level in levels] != points:  # corrections start from the saved points
@@ -356,7 +369,7 @@ class Attempt:
         self.may_take_floor = False
         self._outputs.arrive()
         loader = FloorLoader(pairing, namespace) if self._floor else Loader(pairing, namespace)
-        with loader.loading():
+        with native_files.rebuilding(), loader.loading():
             values = {name: loader.slot(variables[name], namespace.get(name, ABSENT)) for name in variables}
             process.load(loader)
             position = frames.load(loader)
@@ -380,7 +393,14 @@ class Attempt:
         self._follower.stop(frames.write())
         if not self._is_edited:
             self._notes += process.restore_ambient()
-        self._start_loop(position, levels)
+            afterwards.callback(process.restore_warnings)
+        if cell.execution.gather is not evidence.alone:
+            loader_replay.replay_and_meet(cell, position)
+        self._start_loop()
+        if not self._is_edited:  # an edited set-up may change more than the plan shows
+            self._verifier.note_changes(self._edits, [])
+        cell.witness.verify(self._verifier, self._output, self._running.witnessed,
+                            self._is_edited or bool(self._edits or cell.execution.inexact), levels)
         return True
 
     def _apply_changes(self, position: Position) -> Position:
@@ -422,6 +442,8 @@ class Attempt:
             deviations.report(message("feeders-start-again", names=abridged(gaps.feeders)))
         if isinstance(loader, FloorLoader):
             loader.report(has_named_feeders=bool(gaps and gaps.feeders))
+            if self._cell.host.is_script:  # a notebook may have such tensors from other cells
+                autograd.excuse_lost_graphs()
             return
         paths = [str(path) for path in (*pairing.gaps, *pairing.kept.values())]
         if paths and gaps and not gaps.feeders:
@@ -434,11 +456,9 @@ class Attempt:
         self._notes += self._outputs.notices
         self._notes += cell.inputs.commit(self._checkout.saver.ask, self._autosave.parent)
 
-    def _start_loop(self, position: Position, levels: list[Level]) -> None:
+    def _start_loop(self) -> None:
         """Starts the cell's clocks, output and savepoints, as continuation.py does after a restore."""
         cell, running = self._cell, self._running
-        if cell.execution.gather is not evidence.alone:
-            loader_replay.replay_and_meet(cell, position)
         self._checkout.changes.forget()
         self._checkout.saver.coalescer.note_continued(running.includes)
         self._output.begin(self._autosave, running.transcript, self._notes)
@@ -450,7 +470,3 @@ class Attempt:
         self._changes = self._corrections = None  # they hold the loaded frames
         cell.rebuilding.end_set_up(self._autosave.gaps, self._autosave.trains)
         cell.protection.on_continued()
-        if not self._is_edited:  # an edited set-up may change more than the plan shows
-            self._verifier.note_changes(self._edits, [])
-        cell.witness.verify(self._verifier, self._output, running.witnessed,
-                            self._is_edited or bool(self._edits or cell.execution.inexact), levels)

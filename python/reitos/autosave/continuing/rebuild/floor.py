@@ -4,6 +4,7 @@
 | An iterator, loader, queue, environment or progress bar          | Only the learned parts that it holds   |
 | Values, records, arrays, weights, optimizers, random generators  | The saved value                        |
 | Another object with attributes                                   | These, by the same rules               |
+| A PyTorch layer with pickling methods of its own                 | Its weights, even if these fail        |
 | A model or a writer that cannot be filled in place               | A copy of the saved one                |
 | Any other object                                                 | Nothing, and is named                  |
 
@@ -16,34 +17,41 @@ without what it has learned.
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import functools
 import io
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from reitos.autosave import NotResumable
+from reitos.autosave.continuing.corrections.running_loops import INDEXED_ITERATORS
+from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.walk import protocols
 from reitos.autosave.walk.arrays import Memories, Storage
 from reitos.autosave.walk.graph import ATOMS, Call, Gap, Node, SavedState, children_of, is_made
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import PATH_MAX, Pairing, Path
-from reitos.autosave.walk.pairs import Attributes, Mismatch, Pair, Refilled
+from reitos.autosave.walk.pairs import Attributes, Builder, Mismatch, Pair, Refilled
 from reitos.autosave.walk.protocols import Imported
 from reitos.state.common import deviations
-from reitos.state.common.reach import Traversal
+from reitos.state.common.reach import VISITS_MAX, Traversal, data_in
 from reitos.state.common.record import text_of
 from reitos.state.common.reflection import ABSENT, is_a, lookup
 from reitos.state.common.restored import abridged
-from reitos.state.objects import attributes, reducers
+from reitos.state.frames import frame_reader
+from reitos.state.objects import attributes, reducers, round_trip
 from reitos.wording.messages import message
 
 # Each entry lists the attributes by which a kind of class is known.
-SOURCES = ("__iter__ multiprocessing_context", "__iter__ set_epoch dataset", "put_nowait", "reset step render")
+SOURCES = ("__iter__ multiprocessing_context", "__iter__ set_epoch dataset", "reset step render")
 DISPLAYS = "__iter__ set_description", "is_started refresh", "set_live"  # which the set-up has started
-FRESH = *SOURCES, *DISPLAYS, "__next__"
+# A queue is no source, since it may hold anything. One that a thread fills is named as a feeder.
+FRESH = *SOURCES, *DISPLAYS, "__next__", "put_nowait"
 LEARNERS = "state_dict", "predict", "getrandbits", "random_raw"  # their own __setstate__() is trusted
 TRAINED = "state_dict forward", "state_dict step", "state_dict update"  # unlike a sampler with a state_dict()
+LAYERS = ("state_dict register_buffer",)
 REPLACED = *LEARNERS, "close"
 DATA = {*ATOMS, list, dict, set, frozenset}
 
@@ -58,14 +66,35 @@ def _is(value: object, entries: tuple[str, ...]) -> bool:
     return _is_one_of(kind, entries)
 
 
+def is_display(value: object) -> bool:
+    return _is(value, DISPLAYS)
+
+
 def _stays_fresh(value: object) -> bool:
     if not _is(value, FRESH) or is_a(value, io.IOBase):
         return False
     return not any(_is(part, ("zero_grad add_param_group",)) for part in attributes.snapshot(value).values())
 
 
+def _list_samples(level: Level) -> Iterator[object]:
+    """Yields all that belongs to the present items of a frame's loops, unless an item holds a model or loader.
+
+    The set-up gives a loop over a list the item that was running, and its list is loaded too.
+    """
+    for loop, iterator in level.stack().iterators.items():
+        if isinstance(loop, ast.For) and type(iterator) not in INDEXED_ITERATORS:
+            names = [node.id for node in ast.walk(loop.target) if isinstance(node, ast.Name)]
+            items = [frame_reader.value_of(level.frame, name) for name in names]
+            parts = list(Traversal(data_in, VISITS_MAX).visit(*items))
+            if not any(_is(part, (*LEARNERS, *SOURCES)) for part in parts):
+                yield from parts
+
+
 def _find_fields(saved: Call, live: object) -> dict[str, Any] | None:
-    """Returns the attributes in a reducer's state and beside it, or None if that state is something else."""
+    """Returns the attributes in a reducer's state and beside it.
+
+    If that state is something else, it returns None or, for a layer, only those beside it.
+    """
     state, setter = saved.state, saved.setter
     beside: dict[str, Any] = {}
     while any(setter is wrapper for wrapper in (*protocols.STATE_WRAPPERS, reducers.set_and_put_back)):
@@ -75,7 +104,7 @@ def _find_fields(saved: Call, live: object) -> dict[str, Any] | None:
     if state is None:
         return beside
     if type(state) is not dict or (state and state.keys().isdisjoint(attributes.snapshot(live))):
-        return None
+        return beside if _is(live, LAYERS) else None
     return state | beside
 
 
@@ -90,18 +119,49 @@ def _name_own(paths: list[Path]) -> str:
 
 
 def _describe(path: Path) -> str:
-    """Names only the variable if the path is too long to be shown whole."""
-    if len(str(path)) <= PATH_MAX:
-        return f"`{path}`"
+    """Names a variable or one of its own parts. For a deeper part, it names only the variable."""
+    text = re.sub(r"\._modules\['(\w+)'\]", r".\1", str(path))
+    if len(text) <= PATH_MAX and text.count(".") + text.count("[") <= 1:
+        return f"`{text}`"
     while path.parent:
         path = path.parent
     return f"parts of `{path}`"
 
 
+class Layer(Refilled):
+    """A PyTorch layer that takes its reducer's state. It keeps the weights that the optimizer refers to."""
+
+    def __init__(self, saved: Call, live: Any) -> None:
+        super().__init__(saved, live, ())
+        fields = _find_fields(saved, live) or {}
+        # ABSENT if the savepoint has a table only in the form that __setstate__() reads.
+        self.tables = {name: fields.get(name, ABSENT) for name in round_trip.WEIGHT_TABLES
+                       if not round_trip.is_data(vars(live).get(name))}
+
+    def write(self, builder: Builder) -> None:
+        tables = {name: builder.value(saved) for name, saved in self.tables.items() if saved is not ABSENT}
+        contents = {name: dict(table) for name, table in tables.items()}
+        before = dict(vars(self.live))
+        try:
+            super().write(builder)
+        except Exception as error:
+            if len(tables) < len(self.tables):
+                raise Mismatch(message("load-raised", error=text_of(error))) from error
+            vars(self.live).update(before)  # __setstate__() may have run a part of the constructor
+            raise
+        finally:
+            for name, table in tables.items():  # and may have put new layers into the same table
+                table.update(contents[name])
+            vars(self.live).update(tables)
+
+
 class FloorPairing(Pairing):
-    def __init__(self, saved: SavedState) -> None:
+    def __init__(self, saved: SavedState, levels: Iterable[Level] = ()) -> None:
         super().__init__(saved)
-        self.sources: list[Path] = []  # of the loaders, queues and environments
+        # The saved batch has other samples than the fresh one. Writing it in place would change the data set.
+        for level in levels:
+            self._taken.update(map(id, _list_samples(level)))
+        self.sources: list[Path] = []  # of the loaders and environments
         self.fresh: list[Any] = []  # the saved objects whose partners are not written
         self.left_out: set[int] = set()  # by id(): those of them that the user is told of
         self.weights = set(map(id, saved.parameters))
@@ -136,7 +196,14 @@ class FloorPairing(Pairing):
             raise
         except Exception:  # noqa: BLE001 - it or a part has no partner then, and FloorLoader decides
             return
-        if type(self.pairs.get(id(saved))) is Refilled and not _is(live, LEARNERS):
+        if type(self.pairs.get(id(saved))) is not Refilled:
+            return
+        if _is(live, LAYERS):
+            layer = self.pairs[id(saved)] = Layer(saved, live)
+            # The tables are paired first, because the reducer's state may have incomplete copies of them.
+            for name, table in layer.tables.items():
+                self._queue.appendleft((table, vars(live)[name], Path(path, f".{name}", path.is_in_library)))
+        elif not _is(live, LEARNERS):
             fields = _find_fields(saved, live)
             self.pairs[id(saved)] = Attributes(saved, live, fields or {})
             if fields is None:
@@ -178,7 +245,10 @@ class FloorLoader(Loader):
         elif not has_named_feeders:
             deviations.report(message("only-learned-state"))
         if names := _name_own(self._walk.list_paths(self._left_out)):
-            deviations.report(message("objects-left-fresh", names=names))
+            if self._weights:  # or a model's name would suggest that its training is lost
+                deviations.report(message("objects-beside-weights-left-fresh", names=names))
+            else:
+                deviations.report(message("objects-left-fresh", names=names))
 
     def _list_unpaired(self, saved: Any) -> Iterator[Any]:
         def parts_of(value: object) -> Iterable[object]:

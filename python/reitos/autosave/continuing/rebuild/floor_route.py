@@ -15,7 +15,7 @@ import ast
 import itertools
 import time
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from reitos import _state
@@ -100,12 +100,14 @@ class Loops:
             self._held.append((level.frame, stack.slots[index], stack.values[index]))
             _set_iterator(level.frame, stack.slots[index], iter(last))
 
-    def advance_all(self, levels: list[Level]) -> None:
-        """Brings all iterators to their place, and reports if a loop has to repeat steps."""
+    def advance_all(self, levels: list[Level], settled: Iterable[object] = ()) -> None:
+        """Brings the iterators that are not settled to their place, and reports if a loop repeats steps."""
         while self._held:
             _set_iterator(*self._held.pop())
         for depth, level in enumerate(levels[:len(self._counts)]):
             for key, iterator in loop_counts.list_iterators(level).items():
+                if id(iterator) in map(id, settled):
+                    continue
                 saved = self._find_count(depth, key, iterator)
                 advance(iterator, saved, self._seconds)
                 if not key.isdecimal():

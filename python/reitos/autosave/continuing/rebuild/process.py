@@ -1,7 +1,7 @@
 """Loads what a savepoint has outside its variables: modules' state, random generators and modes.
 
-The set-up has installed its own handlers, hooks and registrations, so these stay. Objects that they
-share with the variables are written all the same.
+The set-up has installed its own handlers, hooks and registrations, so these stay, and those that the loop has
+added join them. Objects that they share with the variables are written all the same.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from reitos.autosave.walk.graph import SavedState
 from reitos.autosave.walk.loading import Loader
 from reitos.autosave.walk.pairing import Pairing
 from reitos.state.common.reflection import ABSENT
-from reitos.state.process import ambient, library_state, modules, repeated_imports
+from reitos.state.process import ambient, interpreter, library_state, modules, repeated_imports
 from reitos.state.restoring import reloaded
 
 # The parts of the ambient state that a loop changes. The folder matters if its name has a time stamp.
@@ -21,6 +21,7 @@ AMBIENT_PARTS = ("folder", "import_folders", "import_place", "numpy_options", "p
                  "sklearn", "torch_options", "jax", "logging", "interpreter", "process", "decimal",
                  *ambient.STREAMS, "cuda_random", "cuda_seeds", "xpu_random", "cudnn_dropout")
 REGISTRATIONS = "call", "weak"  # operations of library state that must not be repeated
+REGISTRIES = {"registry atexit", "registry csv"}
 PROGRESS = ".loop_progress"  # an adapter's library state of this name replaces what the set-up has made
 
 
@@ -46,6 +47,10 @@ class ProcessState:
     def _is_assigned(self, name: str) -> bool:
         if name.startswith(library_state.STATE):
             return name not in self._live or self._saved[name][2] not in REGISTRATIONS
+        if name.startswith(modules.SIGNAL):
+            return name not in self._live
+        if modules.LOGGER in name:
+            return len(self._saved[name]) > len(self._live.get(name, ()))
         return " " not in name
 
     def load(self, loader: Loader) -> None:
@@ -56,10 +61,14 @@ class ProcessState:
         for name in filter(self._is_assigned, self._saved):
             fresh = self._live.get(name, ABSENT)
             value = loader.slot(self._saved[name], fresh)
-            if value is not fresh:
+            if value is not fresh or modules.LOGGER in name:  # that list is no logger's own
                 self._changed[name] = value
+        for name in REGISTRIES & self._saved.keys():
+            known = set(self._live.get(name, ()))  # first, because loading writes into that dict
+            entries = loader.slot(self._saved[name], self._live.get(name, ABSENT))
+            self._changed[name] = {key: entry for key, entry in entries.items() if key not in known}
         self._ambient = {part: loader.value(self._ambient[part])
-                         for part in (*AMBIENT_PARTS, "environment") if part in self._ambient}
+                         for part in (*AMBIENT_PARTS, "environment", "warnings") if part in self._ambient}
 
     def assign(self) -> list[str]:
         """Assigns the modules' variables, and the libraries' state. Returns notices."""
@@ -75,3 +84,8 @@ class ProcessState:
         if "environment" in self._ambient:
             notes += environment.restore(self._ambient["environment"])
         return notes
+
+    def restore_warnings(self) -> None:
+        """Sets the filters of warnings. Call it outside saving_quietly(), which would undo that."""
+        if filters := self._ambient.get("warnings"):
+            interpreter.restore_warnings(filters)

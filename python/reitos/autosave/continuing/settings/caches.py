@@ -17,7 +17,7 @@ from reitos.autosave.continuing.comparing.fields import Place
 from reitos.autosave.continuing.comparing.outline import Form, Node
 from reitos.autosave.continuing.comparing.scopes import Frame
 from reitos.autosave.continuing.settings import libraries, naming, own_code
-from reitos.autosave.continuing.settings.edit import Edit, Remark, State, reachable
+from reitos.autosave.continuing.settings.edit import Edit, Remark, State, Write, reachable
 from reitos.state.common.reflection import ABSENT, is_a, lookup
 from reitos.state.common.user_code import is_own
 from reitos.wording.messages import message
@@ -108,6 +108,19 @@ class _Search:
         return found
 
 
+def _has_stale_copy(edit: Edit, write: Write) -> bool:
+    """Returns whether the loop has made an object like the one that is written, with the old value in it."""
+    holder, key = write.place.holder, write.place.key
+    if not (type(holder) is dict or is_own(type(holder))) or not kinds.is_plain(write.saved):
+        return False
+    for other in edit.objects.values():
+        if type(other) is type(holder) and id(other) not in edit.starts:
+            held = fields.read(other)
+            if held.keys() >= fields.read(holder).keys() and repr(held.get(key)) == repr(write.saved):
+                return True
+    return False
+
+
 def name_stale(edit: Edit) -> None:
     """Adds a line for each cache that may hold results of an old setting."""
     if not edit.having(State.WRITE, State.RULE):
@@ -119,3 +132,5 @@ def name_stale(edit: Edit) -> None:
         if start.form is Form.OBJECT and not naming.is_library_frame(holder):
             names += map(naming.name_of, search.stale_fields(holder, start))
     edit.remarks += [Remark(name, message("setting-cached")) for name in names]
+    edit.remarks += [Remark(naming.name_of(write.place), message("setting-copied"))
+                     for write in edit.having(State.WRITE) if write.difference and _has_stale_copy(edit, write)]

@@ -72,6 +72,11 @@ class Write:
             return missing, missing
         return self.difference.old or missing, self.difference.new or missing
 
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        """The old and the new number of samples, or 0 for a value that has none."""
+        return tuple((node.shape or (0,))[0] for node in self.nodes)
+
     def is_within(self, *classes: str) -> bool:
         return any(kinds.is_a(place.holder, *classes) for place in self.place.chain())
 
@@ -160,7 +165,7 @@ class Edit:
         self.places: dict[int, Place] = {}  # by id(): where the set-up's objects are in the savepoint
         self.starts: dict[int, tuple[Any, outline.Node]] = {}  # by id(): each of them, and how it started
         self.passes: list[Any] = []  # of loaders: one adapter moves them, and the trainers' adapters count them
-        self.has_subsets = False  # an adapter has found a split that consists of indices into one data set
+        self.split_lengths: set[int] = set()  # of the data sets that an adapter has found split by indices
         self.remarks: list[Remark] = []
         self.rebuilder = iterators.Rebuilder()
         # By a data set's old and new length: the indices of the deleted samples, or None if they are unknown.

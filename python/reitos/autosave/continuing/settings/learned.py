@@ -127,7 +127,7 @@ def _keep_other_draws(edit: Edit) -> None:
         if naming.is_internal(write.place) and not write.is_within(*libraries.classes(Role.DATA_SET)):
             continue
         if not _is_in_trained_object(edit, write) or not resemblance.table_of(write.value):
-            length = (write.nodes[0].shape or (0,))[0]
+            length = write.lengths[0]
             groups[length if length > SHORT_LIST else write].append(write)
     for group in groups.values():
         if any(_are_samples(write, data) for write in group):

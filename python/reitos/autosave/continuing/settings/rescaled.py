@@ -2,7 +2,7 @@
 
 That is usual: with another seed, a scaler is fitted to other samples. Two things still show a move. Labels are
 scrambled, or the parts together have their old numbers on another scale while a single part does not. If
-neither a move nor a mere change of scale is evident, the plan warns.
+neither a move nor a mere change of scale is evident, splits.py decides.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import collections
 import math
 from typing import Any
 
-from reitos.autosave.continuing.comparing import kinds, outline
+from reitos.autosave.continuing.comparing import digests, kinds, outline
 from reitos.autosave.continuing.settings.edit import State, Write
 from reitos.wording.messages import message
 
@@ -26,7 +26,8 @@ def _column(data: Any) -> list[float]:
     if kinds.is_a(data, "pandas.NDFrame"):
         data = data.to_numpy()
     if kinds.is_a(data, "numpy.ndarray", "torch.Tensor") and not getattr(data, "is_sparse", False):
-        middle = (slice(None), *(size // 2 for size in data.shape[1:]))
+        step = len(data) // digests.ROWS_MAX + 1  # a longer array is sampled
+        middle = (slice(None, None, step), *(size // 2 for size in data.shape[1:]))
         data = data[middle].tolist()
     if not isinstance(data, (list, tuple)):
         return []
@@ -73,25 +74,36 @@ def _are_scrambled_labels(old: list[bytes], new: list[bytes]) -> bool:
     return len(old) - sum(in_step.values()) > SCRAMBLED_SHARE * len(old)
 
 
-def guard(rows: Rows, has_subsets: bool) -> None:
-    """Refuses or warns. `has_subsets` says that the parts may be indices into a single data set."""
+def is_renewed(old: list[bytes], new: list[bytes]) -> bool:
+    """Returns whether the data has got new values for most of its samples. Short lists hold settings."""
+    return 2 * len(set(new).difference(old)) > len(old) > outline.SHORT_LIST
+
+
+def is_rescaled(old: Any, new: Any) -> bool:
+    """Returns whether each sample has stayed in its place, and only got another scale."""
+    return _is_rescaled(_column(old), _column(new))
+
+
+def guard(rows: Rows, has_subsets: bool) -> list[Write]:
+    """Refuses the data whose samples have moved. Returns the data that shows neither that nor the opposite.
+
+    `has_subsets` says that the parts may be indices into a single data set.
+    """
     distinct: dict[bytes, Write] = {}
     for write, (old, new) in rows.items():
         if write.state is State.WRITE and len(old) == len(new) > outline.SHORT_LIST:
             distinct.setdefault(write.nodes[0].digest, write)
-    renewed = [write for write in distinct.values()
-               if 2 * len(set(rows[write][1]).difference(rows[write][0])) > len(rows[write][0])]
+    renewed = [write for write in distinct.values() if is_renewed(*rows[write])]
     if len(renewed) < 2 and not has_subsets:
-        return
+        return []
     scrambled = {len(rows[write][0]) for write in distinct.values() if _are_scrambled_labels(*rows[write])}
     by_shape = collections.defaultdict(list)
     for write in renewed:
-        if not _is_rescaled(_column(write.saved), _column(write.value)):
+        if not is_rescaled(write.saved, write.value):
             by_shape[write.nodes[0].kind, (write.nodes[0].shape or ())[1:]].append(write)
     for parts in by_shape.values():
         has_moved = any(len(rows[part][0]) in scrambled for part in parts) or _have_exchanged_numbers(parts)
         for part in parts:
             if has_moved:
                 part.decide(State.REFUSE, message("setting-moves-split"))
-            else:
-                part.notes.append(message("setting-split-unknown"))
+    return [part for parts in by_shape.values() for part in parts if part.state is State.WRITE]

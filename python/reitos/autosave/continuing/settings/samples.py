@@ -96,7 +96,7 @@ def find_deleted(old: list[bytes], new: list[bytes]) -> list[int] | None:
 
 def is_reordered(write: Write, length_min: int = 0) -> bool:
     """Returns whether data keeps its length, while its samples take other places. Shorter data is ignored."""
-    before, after = ((node.shape or (0,))[0] for node in write.nodes)
+    before, after = write.lengths
     if write.keeps_order or before != after or before < length_min:
         return False
     old, new = set_up_rows(write)
@@ -184,7 +184,7 @@ def trace(edit: Edit) -> None:
         if write.state is State.CONFLICT or id(write.value) not in traced:
             traced.add(id(write.value))
             _trace(edit, write)
-    resized = {tuple((node.shape or (0,))[0] for node in write.nodes) for write in others}
+    resized = {write.lengths for write in others}
     for write in orders:
         lengths = len(write.saved), len(write.value)
         if deleted := edit.deleted.get(lengths):

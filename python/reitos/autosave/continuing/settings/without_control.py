@@ -18,6 +18,7 @@ from reitos.autosave.continuing.settings.learned import GENERATORS
 from reitos.autosave.continuing.settings.libraries import Role
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged
+from reitos.state.frames.syntax import called_name
 from reitos.state.objects.weights import is_weight
 from reitos.wording.messages import message
 
@@ -46,7 +47,7 @@ def _mutated(node: ast.AST, functions: dict[str, ast.AST]) -> Iterator[ast.AST]:
     elif isinstance(node, ast.keyword) and node.arg == "out":
         yield node.value
     elif isinstance(node, ast.Call) and getattr(node.func, "id", None) not in functions:
-        name = str(getattr(node.func, "attr", getattr(node.func, "id", "")))
+        name = called_name(node)
         if name in MUTATING_FUNCTIONS:
             yield from node.args[:1]
         elif isinstance(node.func, ast.Attribute) and (name in MUTATORS or name.endswith("_")):

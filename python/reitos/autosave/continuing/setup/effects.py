@@ -17,7 +17,7 @@ from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.views.overlay import checksum_of
 from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
 from reitos.state.common.restored import abridged
-from reitos.wording.messages import from_record, message
+from reitos.wording.messages import from_record, in_file, message
 
 NAME = "the set-up"  # in the plan
 LOGS = re.compile(r"\.log$|log\.txt$|/mlruns/|/mlflow\.db|/\.hydra/|/hparams\.yaml$")
@@ -93,4 +93,5 @@ def outer_loops(loops: list[RunningLoop], changes: list[Change]) -> Iterator[Cha
     for loop in loops:
         assert isinstance(loop.node, ast.For)
         if changed & edits.names_in([loop.node.iter]):
-            yield Change(Kind.CODE, edits.quote(loop.node), Verdict.CONFIRM, note=message("loop-keeps-items"))
+            line = in_file(edits.quote(loop.node), loop.frame.namespace.get("__file__") or "")
+            yield Change(Kind.CODE, line, Verdict.CONFIRM, note=message("loop-keeps-items"))

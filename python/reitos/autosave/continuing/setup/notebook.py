@@ -17,13 +17,14 @@ from __future__ import annotations
 import ast
 import contextlib
 import dataclasses
+from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave.continuing.comparing import kinds
 from reitos.autosave.continuing.comparing.paths import FieldPath
 from reitos.autosave.continuing.corrections import unused_code
 from reitos.autosave.continuing.corrections.corrections import Corrections
-from reitos.autosave.continuing.merge import statements
+from reitos.autosave.continuing.merge import process, statements
 from reitos.autosave.continuing.merge.doubts import Doubts, shown
 from reitos.autosave.continuing.merge.later_changes import LaterChanges
 from reitos.autosave.continuing.merge.loop_code import parse
@@ -47,6 +48,7 @@ from reitos.autosave.saving.timeline.savepoints import Autosave
 from reitos.state.common.host import Host
 from reitos.state.common.names import cell_sources
 from reitos.state.common.reflection import ABSENT
+from reitos.state.process import library_state
 from reitos.state.restoring.checkout import Checkout
 from reitos.wording.messages import message
 
@@ -301,6 +303,13 @@ class NotebookChanges:
         for change in self._deferred:
             if note := self._find_doubt(change, is_merged=False):
                 self._remarks.setdefault(change.path, note)
+        for change in outcome.kept + self._deferred:
+            if note := self._find_scratch_use(change):
+                self._remarks.setdefault(change.path, note)
+        if any(map(self._find_new_data, outcome.kept)):
+            from reitos.autosave.continuing.settings import splits  # most plans need none of its imports
+            for path, note in splits.find_exchanged(outcome.kept).items():
+                plan.add(Change(Kind.VARIABLE, path.label(), Verdict.REFUSED, note=note))
         doubts = Doubts(self._host, self._set_up.code, outcome, corrections.position, later.frames.names, plan)
         doubts.add_kept(self._remarks, self._deferred)
         for path in dict.fromkeys(outcome.conflicts):
@@ -309,6 +318,44 @@ class NotebookChanges:
                 doubts.add_conflict(path, cell["execution_count"], later.history.merged_steps(), self._stored)
         doubts.add_global_settings(later.global_settings)
         later.explained = doubts.explained
+        for name, cell in self._find_other_scratch_changes().items():
+            note = message("scratch-cell-changes-run", count=cell["execution_count"])
+            plan.add(Change(Kind.VARIABLE, name, Verdict.CONFIRM, note=note))
+
+    def _find_other_scratch_changes(self) -> dict[str, Version]:
+        """Returns the definitions and settings that the run would take from a scratch cell, with that cell."""
+        amender = self._amender
+        used = self._set_up.code.needs | self._set_up.selection.relevant
+        found = {name: cell for name, cell in amender.scratch.items()
+                 if name in self._later.redefined and name in used and name in amender.modified}
+        for cell in amender.new_cells:
+            found |= dict.fromkeys(self._list_scratch_settings(cell), cell)
+        return found
+
+    def _list_scratch_settings(self, cell: Version) -> Iterator[str]:
+        """Yields the settings of the process and of libraries that a new cell has changed beside other work."""
+        parsed = statements.of_cell(cell["cell"]["source"], self._host)
+        if all(map(option_statements.is_only_setting, parsed)):
+            return
+        versions = cell["parent"], cell["version"]
+        namespace = self._host.namespace
+        if kept := self._later.process.kept:
+            code = "\n".join(cell_sources(namespace))
+            old, new = (process.list_settings(self._stored.process(each), code) for each in versions)
+            yield from (label for label in kept if old.get(label) != new.get(label))
+        # Any call may change a library's state, so that counts only in a cell that sets an option.
+        if any(option_statements.find([each.node for each in parsed], namespace)):
+            changed = self._stored.differing(*versions)
+            yield from (name for name in changed if name.startswith(library_state.STATE))
+
+    def _find_scratch_use(self, change: Kept) -> str:
+        """Returns a doubt if the run depends on a change that a scratch cell has made or used."""
+        name = change.path.variable
+        selection = self._set_up.selection
+        cell = self._amender.scratch.get(name)
+        if cell and name in self._set_up.code.needs | (selection.recomputed & selection.relevant):
+            return message("scratch-cell-changes-run", count=cell["execution_count"])
+        return ""
 
     def _find_doubt(self, change: Kept, is_merged: bool) -> str:
         """Returns why the running code may not get the full effect of a change, or "" if it does."""

@@ -4,6 +4,9 @@ An edited cell takes the place of its original. A change by a new cell becomes a
 goes directly after the one that last set its variable, so that the set-up builds on the new value. A plain
 value is added as it was observed, however the cell has computed it. For any other value, the cell's own
 statements are added, unless they use the loop's results, which no set-up has.
+
+A new cell that only sets values can be meant for nothing but the run. Any other is a *scratch cell*, which may
+have reused a name for its own purpose, unless it only sets that name and then leaves it alone.
 """
 
 from __future__ import annotations
@@ -141,6 +144,8 @@ class Amender:
         self.assigned: set[str] = set()  # by any later cell
         self.repeated: dict[str, Version] = {}  # the variables that a cell of the set-up has made again
         self.modified: dict[str, Version] = {}  # the variables that a new cell has changed last
+        self.scratch: dict[str, Version] = {}  # those of them that a scratch cell has changed or then read
+        self.new_cells: list[Version] = []  # those that repeat no earlier cell
         self.observed: dict[str, list[Observation]] = {}  # by variable
         self.in_copies: list[Statement] = []  # the statements of the set-up's cells that have run again
         self.up_to_date: set[str] = set()  # the texts of the statements that have run with the new values
@@ -172,13 +177,27 @@ class Amender:
                 if isinstance(getattr(statement.node, "value", None), ast.Constant):
                     self._constants.update(dict.fromkeys(statement.binds, statement.text))
         else:
+            self.new_cells.append(cell)
             self.modified.update(dict.fromkeys(writes | touched, cell))
+            used = self._find_used(cell, writes | touched)
+            self.scratch.update(dict.fromkeys(used.intersection(self.modified), cell))
             if writes | touched:
                 self.up_to_date.clear()
             for name in writes:
                 self.repeated.pop(name, None)
             if cell["status"] == "ok":
                 self._add_statements(cell)
+
+    def _find_used(self, cell: Version, changed: set[str]) -> set[str]:
+        """Returns the variables that a new cell does more with than to set them."""
+        statements = self._originals.parse(cell["cell"]["source"])
+        others = [each for each in statements if not each.only_sets]
+        if not others:
+            return set()
+        only_set = {name for each in statements if each.only_sets for name in each.binds}
+        for each in others:
+            only_set -= variables_in(each.reads) | variables_in(each.stores)
+        return (changed - only_set).union(cell.get("reads", ()))
 
     def _add_statements(self, cell: Version) -> None:
         for statement in self._originals.parse(cell["cell"]["source"]):

@@ -15,9 +15,9 @@ from typing import Any
 
 from reitos.autosave.continuing.merge import statements
 from reitos.autosave.continuing.merge.loop_code import LOOPS, LoopCode, Scope, source_of
-from reitos.autosave.continuing.merge.statements import Statement, called_name
+from reitos.autosave.continuing.merge.statements import Statement
 from reitos.state.common.host import Host
-from reitos.state.frames.syntax import Body
+from reitos.state.frames.syntax import Body, called_name
 
 INTERPOLATION = re.compile(r"[{$]\s*(\w+)")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
 import difflib
 import itertools
 
@@ -12,7 +11,7 @@ from reitos.autosave.continuing.corrections.edited_cell import WORD
 from reitos.autosave.continuing.merge import statements
 from reitos.autosave.continuing.merge.statements import Path, Statement, variables_in
 from reitos.autosave.records import history
-from reitos.autosave.records.history import Version, line_up_to
+from reitos.autosave.records.history import Version, line_up_to, started_at
 from reitos.state.common.host import Host
 from reitos.state.daemon.link import Refusal
 from reitos.state.restoring.notebook_cells import Entry, NotebookCells, source_of
@@ -30,11 +29,6 @@ def line_before(ask: Ask, start: int, later: list[Version]) -> list[Version]:
         if not error.is_absence:
             raise
     return [version for version in later if version["version"] < start]
-
-
-def started_at(version: Version) -> float:
-    """Returns the time.time() at which the version's cell started."""
-    return datetime.datetime.fromisoformat(version["started"].replace("Z", "+00:00")).timestamp()
 
 
 def executed(line: list[Version]) -> list[Version]:

@@ -18,13 +18,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos.autosave.continuing.merge.doubts import shown
-from reitos.autosave.continuing.merge.statements import Path, read_paths, variables_in
+from reitos.autosave.continuing.merge.statements import Path, Statement, read_paths, variables_in
 from reitos.autosave.planning.changes import Change, Kind, Verdict, words_in
 from reitos.state.common.user_code import is_own_module, own_modules
 from reitos.wording.messages import message
 
 SETTER = re.compile(r"(.*\.)?((set|use|enable|disable)\w*|\w*(seed\w*|[cC]onfig(ure)?|_limits?)|rc|chdir|umask"
                     r"|filterwarnings|simplefilter|(config|rcParams)\.update)")
+SETTING_MAGIC = re.compile(r"get_ipython\(\)\.run_line_magic\('(env|set_env|cd)'")
 OPTION_HOLDERS = {("decimal", "Context"), ("matplotlib", "RcParams")}
 
 
@@ -58,6 +59,13 @@ def _target_of(node: ast.AST) -> ast.expr | None:
     if SETTER.fullmatch(ast.unparse(node.value.func)):
         return node.value.func
     return None
+
+
+def is_only_setting(statement: Statement) -> bool:
+    """Returns whether a statement has no other purpose than to set a value or an option."""
+    if statement.only_sets or _target_of(statement.node):
+        return True
+    return bool(SETTING_MAGIC.match(statement.text))
 
 
 def _first_variable(target: ast.expr) -> str:

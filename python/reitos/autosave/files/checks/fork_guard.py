@@ -5,6 +5,8 @@ before they happen. Those of native code and children fail by the marks of the j
 it has read their records. Any existing result outside the fork's own places is protected too, because the
 original may have written it since the fork has started. The results that the fork creates there are claimed, so
 that the original keeps them (fork_claims.py).
+
+A read only causes a warning, because a script may well compare its results with the original's.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from reitos.autosave.files import events
 from reitos.autosave.files.checks.outputs import is_result
@@ -21,7 +23,9 @@ from reitos.autosave.files.fork_claims import ForkClaims
 from reitos.autosave.files.journal import Observed
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.written_files import WrittenFiles
+from reitos.state.common.audit_events import Use
 from reitos.state.common.ignored_paths import is_tools_own
+from reitos.state.common.notices import warned
 from reitos.state.process.moved_folder import is_below
 from reitos.wording.messages import message
 
@@ -47,6 +51,7 @@ class ForkGuard:
     own: list[str]  # the fork's places, which may lie in those folders
     name: str = ""  # of the fork
     logs: str = ""  # the folder of the original's undo logs; empty in the run file of an earlier release
+    shared: list[str] = field(default_factory=list)  # those of `files` that have no other path in the fork
 
     def is_originals(self, path: str) -> bool:
         """Returns whether the path is known to belong to the original."""
@@ -65,6 +70,21 @@ class ForkGuard:
         with files.unobserved():
             if files.observer.journal:
                 files.observer.journal.mark([*self.files, *self.folders], set(self.own) - set(self.files))
+
+    def watch_reads(self) -> Callable[[Use, str, object], None]:
+        """Returns a follower for inputs/recorder.py, which warns once for each folder of the original."""
+        named: set[str] = set()
+
+        def on_use(use: Use, path: str, state: object) -> None:
+            if use is not Use.READ:
+                return
+            path = os.path.realpath(path)
+            folder = os.path.dirname(path)
+            if folder not in named and self.is_originals(path) and path not in self.shared:
+                named.add(folder)
+                warned.emit(message("fork-read-original", path=shown(path), run=self.original))
+
+        return on_use
 
     def _check_observed(self, observed: Observed, has_created: Callable[[str], bool]) -> None:
         """Like check(), for a call that is over. It puts back a replaced result. Raises OSError too."""

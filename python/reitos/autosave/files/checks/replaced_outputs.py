@@ -6,7 +6,8 @@ A change also needs no consent if its time falls in a period in which the run ex
 would have met it too. Once the files have returned, find_unreturned() names what still differs.
 
 Without a log, the run may have executed at any time since the savepoint, unless it exited there or the present
-job had started. A file that cannot be read counts as replaced. Nothing here changes a file.
+job had started. A change after UNLOGGED_S needs consent even so, because the run's own would show that the
+savepoint is stale. A file that cannot be read counts as replaced. Nothing here changes a file.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopening
 from reitos.state.process.moved_folder import after_arrival, is_below
 
+UNLOGGED_S = 3600  # twice the longest interval that the write budget causes
 NUMBER = re.compile(r"\d+")
 CHECKPOINT = re.compile(r"checkpoint|ckpt|\.(pth?|safetensors|keras|weights\.h5)$")
 
@@ -181,13 +183,16 @@ def _find_differing(saved: dict[str, Output], reopening: Reopening, changes: Cha
     return differing
 
 
-def _assume_changes(written: Written, files: WrittenFiles) -> Changes:
+def _assume_changes(written: Written, files: WrittenFiles, goes_back: bool) -> Changes:
     """Returns when the run may have executed on these disks, for a savepoint without an undo log."""
     if written.final or files.unlike_mirror is not None:
         return Changes()
     end_ns = files.crashed_by_ns
     if end_ns is not None and end_ns < written.time_ns:  # the job has restarted its own step
         end_ns = None
+    if not goes_back:
+        stale_ns = written.time_ns + int(UNLOGGED_S + max(written.delays)) * outputs.SECOND_NS
+        end_ns = min(end_ns or stale_ns, stale_ns)
     return Changes([Run(written.time_ns, end_ns)])
 
 
@@ -222,7 +227,7 @@ def _select_old_checkpoints(erased: Iterable[str], saved: dict[str, Output]) -> 
     return old
 
 
-def find(written: Written, files: WrittenFiles, reopening: Reopening, trusts_times: bool,
+def find(written: Written, files: WrittenFiles, reopening: Reopening, trusts_times: bool, goes_back: bool,
          gather: Gather = evidence.alone) -> ReplacedOutputs:
     """Returns the outputs that something else has replaced or erased. All ranks get the same result.
 
@@ -233,7 +238,7 @@ def find(written: Written, files: WrittenFiles, reopening: Reopening, trusts_tim
     changes = evidence.read_log(log, files.crashed_by_ns)
     doubt_ns = 0 if trusts_times or changes is None else HORIZON_NS
     if changes is None:
-        changes = _assume_changes(written, files)
+        changes = _assume_changes(written, files, goes_back)
     own = OwnChanges(changes, doubt_ns)
     saved = _read_outputs(written)
     suspects = []

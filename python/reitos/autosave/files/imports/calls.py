@@ -23,7 +23,7 @@ from reitos.autosave.files.imports.view import View
 from reitos.autosave.files.views import file_calls
 from reitos.autosave.files.views.file_calls import FileCalls, Function
 from reitos.patches.patching import Patch
-from reitos.state.common.user_code import Owner, owner_of_file
+from reitos.state.common.user_code import Owner, frame_module, owner_of_file
 from reitos.state.process import repeated_imports
 
 # The wrappers in these modules make calls for the program.
@@ -62,7 +62,7 @@ def apply_everywhere(calls: Calls | None) -> None:
 def is_engine(frame: FrameType | None) -> bool:
     """Returns whether the nearest caller outside the standard library is REITOS."""
     while frame is not None:
-        module = str(frame.f_globals.get("__name__"))
+        module = frame_module(frame)
         if module.startswith("reitos."):
             if not module.startswith(FOR_PROGRAM):
                 return True

@@ -43,7 +43,7 @@ from reitos.resources import job_values
 from reitos.state.common import audit_events, ignored_paths, native_writes
 from reitos.state.common.audit_events import Use
 from reitos.state.common.fingerprints import MISSING
-from reitos.state.common.user_code import is_users_file
+from reitos.state.common.user_code import frame_module, is_users_file
 from reitos.state.process import environment
 
 ENTRIES_MAX = 250_000
@@ -94,7 +94,7 @@ def _is_followed(use: Use, caller: types.FrameType) -> bool:
     """Returns whether followers get a use. Those of REITOS and of the search for modules are left out."""
     if use is Use.LIST:
         return _find_package(caller) not in UNRECORDED
-    return not str(caller.f_globals.get("__name__")).startswith(UNFOLLOWED_MODULES)
+    return not frame_module(caller).startswith(UNFOLLOWED_MODULES)
 
 
 def _is_runtime_file(path: str, project: str) -> bool:

@@ -70,15 +70,16 @@ class Entry:
         return os.stat(self.path, follow_symlinks=follow_symlinks)
 
 
-class Entries(contextlib.ExitStack):
-    """Stands for the result of os.scandir(), which is an iterator and a context manager."""
+class Entries(contextlib.AbstractContextManager, Iterator):  # type: ignore[type-arg]
+    """Stands for the result of os.scandir(). It is no ExitStack, which a rebuild would keep as plumbing."""
 
     def __init__(self, entries: list[Entry]) -> None:
-        super().__init__()
         self._entries = iter(entries)
 
-    def __iter__(self) -> Iterator[Entry]:
-        return self
+    def close(self, *error: object) -> None:
+        """Does nothing, because no descriptor is open."""
+
+    __exit__ = close
 
     def __next__(self) -> Entry:
         return next(self._entries)

@@ -31,7 +31,7 @@ from reitos.autosave.checking.reach import episodes
 from reitos.autosave.checking.reach.obstacles import LOOPS
 from reitos.autosave.files import events
 from reitos.autosave.files.rewind import shown
-from reitos.autosave.frames.call_stack import Level
+from reitos.autosave.frames.call_stack import Level, list_loops
 from reitos.autosave.walk.pairs import Key
 from reitos.scratch.session import children_of
 from reitos.state.common import descriptor_origins, native_files
@@ -61,9 +61,8 @@ STATELESS = "ctypes.CDLL", "_ctypes.PyCStructType", "multiprocessing.managers.Sy
 
 def list_commands(levels: list[Level]) -> set[str]:
     """Returns the methods that the running loops call with arguments, and without using the result."""
-    loops = [node for level in levels for node in level.path if isinstance(node, (ast.For, ast.While))]
     names = set()
-    for node in (node for loop in loops for node in ast.walk(loop)):
+    for node in (node for _, loop in list_loops(levels) for node in ast.walk(loop)):
         match node:
             case ast.Expr(ast.Call(ast.Attribute(attr=name), [_, *_])) if not PASSING.match(name):
                 names.add(name)
@@ -72,11 +71,18 @@ def list_commands(levels: list[Level]) -> set[str]:
 
 def classify(gap: Gap, mentioned: set[str], commands: set[str]) -> Kind:
     """Never returns UNKNOWN. `mentioned` has the attributes that the user's code may yet read."""
+    # A child program that writes to a pipe without being asked, as `zcat` does, feeds the loop.
+    trail: Any = gap.trail
+    if "stdout" in mentioned and any(name_class(each) == "subprocess.Popen" and each.stdout and not each.stdin
+                                     for each in trail):
+        return Kind.FEEDER
     if gap.kind is not Kind.UNKNOWN:
         return gap.kind
-    if any(map(episodes.is_environment, gap.trail)):
+    # The parser of iterparse() has the place in its document.
+    if (any(map(episodes.is_environment, trail))
+            or "xml.etree.ElementTree.XMLPullParser" in map(name_class, trail)):
         return Kind.FEEDER
-    *holders, part = gap.trail
+    *holders, part = trail
     wrappers = list(filter(findings.name_library_object, holders))
     if len(wrappers) > 1:  # a library's own helper, which the program does not handle
         return Kind.RENEWABLE

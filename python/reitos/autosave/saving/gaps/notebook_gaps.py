@@ -13,7 +13,6 @@ Versions other than such savepoints never have gaps, so each change of the encod
 
 from __future__ import annotations
 
-import ast
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
@@ -22,6 +21,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.checking.protection import LOAD_FAILURE_CODES
 from reitos.autosave.checking.reach.obstacles import LOOPS, Inexact
 from reitos.autosave.frames.boundaries import Site, site_of
+from reitos.autosave.frames.call_stack import Level, list_loops
 from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
 from reitos.autosave.records.verdict import FAILED
@@ -38,7 +38,6 @@ from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.checking.reach.needs import Needs
-    from reitos.autosave.frames.call_stack import Level
     from reitos.autosave.frames.position import Position
     from reitos.state.saving.changes import Changes
     from reitos.state.saving.saver import Saver
@@ -63,10 +62,6 @@ def _list_incomplete(changes: Changes) -> set[str]:
         found |= users
         pending += users
     return found
-
-
-def _is_outermost(levels: list[Level]) -> bool:
-    return sum(isinstance(node, (ast.For, ast.While)) for level in levels for node in level.path) <= 1
 
 
 class NotebookRebuilding(Rebuilding):
@@ -242,7 +237,8 @@ class NotebookRebuilding(Rebuilding):
         if candidate is None:
             return
         site = site_of(levels)
-        is_lasting = candidate.is_lasting or site in self._failed or _is_outermost(levels)
+        is_outermost = len(list_loops(levels)) <= 1
+        is_lasting = candidate.is_lasting or site in self._failed or is_outermost
         self._failed.add(site)
         if is_lasting and self._find_set_up(candidate.reached):
             self._set_up = self._set_up._replace(is_inexact=candidate.is_inexact)

@@ -9,8 +9,13 @@ reported, and that boundary is not tried again with gaps, unless its loop turns 
 A loop below a running generator or a constructor cannot be re-entered. Its boundaries count once the cell has
 found no other for a while, and such a savepoint can only be rebuilt too.
 
+A script's training that has an autograd graph pending at every boundary is saved without it, for the floor.
+
 After a training, such savepoints have no floor, and their set-up would include that training. So they replace
 the training's last savepoint only once as much work has followed it as it holds.
+
+A savepoint that would lose results is of no use without the user's consent. So it replaces one that loses none
+only once LITTLE_WORK_S have followed that, by when the writer may have been closed.
 """
 
 from __future__ import annotations
@@ -24,11 +29,13 @@ from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable
 from reitos.autosave.frames import progress
+from reitos.autosave.frames.call_stack import Level, list_loops
 from reitos.autosave.frames.context import CellContext
 from reitos.autosave.records import ways
+from reitos.autosave.records.ladder import LITTLE_WORK_S
 from reitos.autosave.records.ways import Gaps
 from reitos.autosave.saving.workers import workers
-from reitos.state.common.continue_options import REBUILD
+from reitos.state.common.continue_options import INEXACT, REBUILD, chosen
 from reitos.state.common.event import Event
 from reitos.state.common.reflection import class_name
 from reitos.state.objects import pool_results
@@ -40,7 +47,6 @@ from reitos.wording.messages import has_code, in_file, message, reason_of
 if TYPE_CHECKING:
     from reitos.autosave.checking.reach.needs import Needs
     from reitos.autosave.frames.boundaries import Site
-    from reitos.autosave.frames.call_stack import Level
     from reitos.autosave.frames.position import Position
 
 UNSAVED_CODES = {"value-unsaved"}
@@ -48,16 +54,13 @@ NOT_REENTERED_CODES = {"inside-generator", "inside-ignite-generator", "called-by
                        "top-level-code-running"}
 BLOCKED_MAX_S = 10  # or half an interval: how long the cell looks for a loop that can be re-entered
 RESTORABLE_KEPT_S = 600  # the same, if its last savepoint was in such a loop
+STOP_BLOCKED_S = 1  # how long a stop looks for a boundary without a pending graph
 NAMES_MAX = 20
 WORKER_FAILURES_MAX = 3  # in a row; a worker that is busy once must not cost the run its exactness
 
 
 def _abridge(names: list[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(str, names)))[:NAMES_MAX]
-
-
-def _list_loops(levels: list[Level]) -> list[tuple[Level, ast.stmt]]:
-    return [(level, node) for level in levels for node in level.path if isinstance(node, (ast.For, ast.While))]
 
 
 class Rebuilding:
@@ -86,6 +89,8 @@ class Rebuilding:
         self._hopeless: set[tuple[Site, bool]] = set()
         self._blocked_since: float | None = None  # from then on, searches have found no loop to re-enter
         self._not_reentered = ""  # why the frames cannot be re-entered
+        self._graph_since = 0.0  # from then on, each attempt has met a pending graph
+        self.lacks_graph = False  # the savepoint that is being taken leaves one behind
         self._worker_obstacle: str | None = None  # why the present savepoint lacks the workers' state
         self._worker_failures = 0  # of the attempts since that state was last saved
         workers.observe_loaders()
@@ -138,16 +143,31 @@ class Rebuilding:
         self._code.passes_any_call = True
         return True
 
+    def gives_up_graph(self, levels: list[Level], stepped_at: float) -> bool:
+        """Returns whether to save at this boundary although a graph is pending, and sets `lacks_graph`.
+
+        Losing one gradient is better than losing the training. A better boundary usually follows the
+        optimizer's next step, so that must have passed. `stepped_at` is the time of its last one.
+        """
+        now = time.monotonic()
+        self._graph_since = self._graph_since or now
+        patience = STOP_BLOCKED_S if self._schedule.urgent else self._schedule.interval / 2
+        if self.has_saved_training and not self._execution.gaps:
+            patience = RESTORABLE_KEPT_S
+        if self._is_script and self.is_possible and not self._execution.ranks:
+            self.lacks_graph = self._graph_since < min(stepped_at, now - patience) and self.trains(levels)
+        return self.lacks_graph
+
     def trains(self, levels: list[Level]) -> bool:
         """Returns whether the loop at this boundary trains, unlike one that evaluates or maps items.
 
         The witness cannot tell yet, because it only follows a savepoint.
         """
         from reitos.autosave.frames import learning
-        level, loop = _list_loops(levels)[-1]
+        level, loop = list_loops(levels)[-1]
         # Until an optimizer steps, any loop that acts seems to train. Below another one, it is an evaluation.
         if not self.step_lines and learning.acts(loop):
-            return not any(learning.acts(outer) for _, outer in _list_loops(levels[:-1]))
+            return not any(learning.acts(outer) for _, outer in list_loops(levels[:-1]))
         return self._trains(level, loop)
 
     def is_beside_step(self, levels: list[Level]) -> bool:
@@ -158,7 +178,7 @@ class Rebuilding:
         gaps = self._execution.gaps
         if not (ways.is_floor(self.reason) or (gaps and gaps.feeders)) or self.trains(levels):
             return False
-        return any(self._trains(*each) for each in _list_loops(levels)[:-1])
+        return any(self._trains(*each) for each in list_loops(levels)[:-1])
 
     def is_in_training(self, levels: list[Level], below_line: int = 0) -> bool:
         """Returns whether any running loop trains, as that of the epochs around a validation does.
@@ -167,7 +187,7 @@ class Rebuilding:
         """
         if any(map(progress.ask_adapter, levels)):  # a trainer, whose loops may be in other objects' methods
             return True
-        return any(self._trains(level, loop) for level, loop in _list_loops(levels)
+        return any(self._trains(level, loop) for level, loop in list_loops(levels)
                    if level is not levels[0] or loop.lineno > below_line)
 
     def require_no_clean_up(self, levels: list[Level]) -> None:
@@ -232,6 +252,8 @@ class Rebuilding:
         # A savepoint that lacks nothing may still need rebuilding: for a library's state, or because its loop
         # is reached through a call that cannot be re-entered. Its Gaps then have a reason and no names.
         why = self._required or (self._not_reentered if position.get("reached") else "")
+        if self.lacks_graph:
+            why = message("only-floor", why=message("backward-pending"))
         gaps = Gaps(why) if why else None
         if is_unsaved and self.keeps_gaps:
             assert obstacle is not None
@@ -248,18 +270,23 @@ class Rebuilding:
         if gaps and self._worker_obstacle:
             if self._may_omit_workers(needs.levels):
                 from reitos.autosave.saving.gaps import kinds
+                lost = kinds.list_outputs_of(workers.list_pids())
+                if has_code(self._worker_obstacle, {"worker-collects"}):
+                    lost += workers.list_targets()
                 gaps = gaps._replace(feeders=(*gaps.feeders, *workers.list_targets()),
-                                     losses=(*gaps.losses, *kinds.list_outputs_of(workers.list_pids())))
+                                     losses=(*gaps.losses, *lost))
             else:
                 obstacle, needs.blamed = self._worker_obstacle, None  # it may have passed by the next attempt
         if gaps and not obstacle and self._would_discard_training():
             obstacle = message("would-repeat-training")
+        if gaps and gaps.losses and not obstacle and self._has_recent_without_losses():
+            obstacle, needs.blamed = ways.describe_losses(gaps), None  # a later attempt may succeed
         if obstacle is None:
             self._execution.gaps = gaps
             self.has_saved_training = self._execution.is_in_training
             # After a savepoint that can be restored, only loops that can be re-entered count again.
             self._code.passes_any_call &= gaps is not None
-            self._blocked_since = None
+            self._blocked_since, self._graph_since = None, 0.0
         return obstacle
 
     def _prefers_set_up(self, obstacle: str, levels: list[Level]) -> bool:
@@ -278,6 +305,18 @@ class Rebuilding:
         if not self.has_saved_training or execution.is_in_training:
             return False
         return execution.work.seconds < 2 * execution.saved_work
+
+    def _has_recent_without_losses(self) -> bool:
+        """Returns whether the last savepoint loses no results, and little work has followed it.
+
+        The other ranks of a job would mark it as stale meanwhile. A job therefore keeps it only while it has so
+        little work in all that it would otherwise start over.
+        """
+        execution = self._execution
+        if execution.where is None or (execution.gaps and execution.gaps.losses) or INEXACT in chosen():
+            return False
+        since = 0 if execution.ranks else execution.saved_work
+        return execution.work.seconds - since < LITTLE_WORK_S
 
     def _find_gaps(self, needs: Needs, missing: Mapping[str, str], why: str) -> Gaps | None:
         """Returns the gaps that the rest of the cell can reach, or None if rebuilding cannot fill them."""

@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 from reitos import _state
 from reitos.autosave.frames import call_stack, live_counters
 from reitos.autosave.frames.cell_code import CellCode
+from reitos.state.common.user_code import frame_module
 from reitos.state.frames import frame_reader
 
 LIMIT_MIN_S = 600
@@ -58,10 +59,6 @@ def _main_stack() -> list[types.FrameType]:
     """Returns the main thread's frames, the innermost first."""
     innermost = _main_frame()
     return [frame for frame, _ in traceback.walk_stack(innermost)] if innermost else []
-
-
-def _module_of(frame: types.FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
 
 
 def _identify(frame: types.FrameType, names: list[str] | tuple[str, ...]) -> tuple[int, ...]:
@@ -111,22 +108,22 @@ def waits_for_person() -> bool:
     """Returns whether the main thread is in a debugger, or reads its user's answer."""
     stack = _main_stack()
     for frame in stack:
-        if _module_of(frame).partition(".")[0] in DEBUGGERS or frame.f_code.co_name == "_input_request":
+        if frame_module(frame).partition(".")[0] in DEBUGGERS or frame.f_code.co_name == "_input_request":
             return True
     return bool(stack) and _calls_input(stack[0])
 
 
 def is_in_collective() -> bool:
     """Returns whether the main thread is in a call that may wait for other ranks."""
-    frames = [frame for frame in _main_stack() if not _module_of(frame).startswith("reitos.")]
-    return bool(frames) and f"{_module_of(frames[0])}.".startswith(COLLECTIVES)
+    frames = [frame for frame in _main_stack() if not frame_module(frame).startswith("reitos.")]
+    return bool(frames) and f"{frame_module(frames[0])}.".startswith(COLLECTIVES)
 
 
 def describe_stack(code: CellCode) -> list[str]:
     """Returns lines for the main thread's stack, the innermost last. The middle of a deep one is left out."""
     lines = []
     for frame in call_stack.frames_of_cell(_main_frame(), code):
-        if not _module_of(frame).startswith("reitos."):
+        if not frame_module(frame).startswith("reitos."):
             path = frame.f_code.co_filename.rpartition("-packages/")[2].removeprefix(f"{os.getcwd()}/")
             lines.append(f"{path}:{frame.f_lineno} in {frame.f_code.co_name}"[-LINE_MAX:])
     if len(lines) > STACK_LINES:

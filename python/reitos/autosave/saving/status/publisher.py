@@ -189,10 +189,13 @@ class Publisher:
             record["verification"] = verification
         record["witnessed_steps"] = execution.witnessed_steps
         record["divergence"] = execution.divergence
+        # Each change rewrites the file, so this has no more digits than are shown.
+        record["overhead"] = round(cell.context.activity.measure_overhead(), 3)
         if self.attempts:
             if execution.loaded_work is not None:
                 self.attempts.on_continued(execution.loaded_attempts, execution.loaded_work)
             record["saved_work"] = round(execution.saved_work, 1)
+            record["obstacle"] = render(cell.protection.obstacle, SCRIPT)[:NOTE_MAX]
             self.attempts.note_work(execution.saved_work)
             if is_last and not record.get("stall"):
                 self.attempts.note_work(execution.work.read())

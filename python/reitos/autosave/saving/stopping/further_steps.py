@@ -8,16 +8,22 @@ The normal path:
 3. start() records the witness. The process ends at the boundary after the last step that fits.
 
 It ends sooner, in the middle of a step, before anything that continuing could not undo or that a stop must not
-run: a change to a file that is too large to copy, a connection, a program, or the code after the loop, whether
-an exception leads there or not. It also ends if a step outlasts the time. No `finally` block outside the loop
-runs, as at the savepoint. An audit hook announces the acts of Python code, and the preloaded library those of
+run: a change to a cache or to a file that is too large to copy, a connection, a program, or the code after the
+loop, whether an exception leads there or not. It also ends if a step outlasts the time. No `finally` block
+outside the loop runs, as at the savepoint.
+
+An audit hook announces the acts of Python code, and the preloaded library those of
 native code. A file that the steps have opened and not yet closed returns to the savepoint at once, because the
 user may read it without ever continuing.
 
+A mirrored run may continue on a host that has its files but not its undo log, unless it keeps that log beside
+its run file (script/common/undo_folder.py). For such a run, any change to a file is one that cannot be undone.
+
 Some runs take no further steps:
 
-- A notebook on a server may continue on a host that has its files but not its undo log. So may a mirrored run,
-  unless it keeps that log beside its run file (script/common/undo_folder.py).
+- A cell in a cluster or in a GPU job may continue on another host, which gets neither the log nor the witness.
+- A guest kernel has no preloaded library, so nothing would stop its native code.
+- A script that a cell has started shares the stop's time with that cell, whose savepoint follows its own.
 - A paused notebook keeps its process, in which the steps would advance the very state that no savepoint holds.
 
 Ranks take the steps only if all of them can. Each then ends its steps by itself, but keeps its process until
@@ -36,6 +42,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from typing import Any
 
 from reitos import _state
 from reitos.autosave.checking.witness.service import Witnessing
@@ -47,6 +54,7 @@ from reitos.autosave.records.verification import CLOSE, VERIFIED
 from reitos.patches.patching import Patch
 from reitos.state.common import audit_events, descriptor_origins
 from reitos.state.common.event import Event
+from reitos.state.common.ignored_paths import is_cached_data
 from reitos.state.common.timers import timers
 from reitos.state.daemon import sender
 
@@ -55,6 +63,7 @@ NATIVE_CALL_S = 0.5  # after which the timer's thread stops waiting for the main
 SIGNAL_WAIT_S = 10  # another thread may take the signal that ends the process, and this one must not run on
 # A loader forks its workers for each epoch, and connects to them for each batch.
 OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", *audit_events.STARTING}
+FILE_EVENTS = "open", "os.", "sqlite3.connect"  # how their names start
 WORKERS_MODULE = "multiprocessing.connection"
 LOADERS_MODULE = "torch.utils.data.dataloader"
 JOBLIB_POOL = "joblib.externals.loky.reusable_executor"  # its idle workers may be given any task
@@ -115,9 +124,9 @@ class FurtherSteps:
 
     def _is_eligible(self) -> bool:
         execution = self._context.execution
-        if not execution.origin or execution.origin.get("of_cell"):
+        if self._context.host.is_guest or (execution.origin or {}).get("of_cell"):
             return False
-        if execution.files.is_mirrored and not execution.files.has_one_lineage:  # see keep_logs_in()
+        if not execution.origin and (execution.in_gpu_job or execution.files.is_in_cluster):
             return False
         if self._context.schedule.parking:  # it has lost its GPU
             return False
@@ -156,17 +165,21 @@ class FurtherSteps:
     def start(self, levels: list[Level]) -> None:
         """Records the steps that follow this boundary."""
         AUDIT.install(sys.addaudithook, self._on_event)
-        journal.set_guard(self._guard)
+        journal.set_guard(self._guard, self._context.execution.files.may_leave_logs)
         self._held_files = events.open_for_writing()
         self._witness.is_thorough = True
         recorder = self._witness.after_savepoint(levels)
         if not recorder or not recorder.end_with(_find_exits(levels), self._seconds, self._end):
             self._end()
 
-    def _on_event(self, event: str, args: object) -> None:
+    def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
         """Precedes the call, in the thread that makes it. The undo log has already seen it."""
-        if event in ("open", "sqlite3.connect") and self._context.execution.files.has_obstacle():
+        if event.startswith(FILE_EVENTS) and self._context.execution.files.has_obstacle():
             self._end()
+        if event != "open" or args[2] & (os.O_ACCMODE | os.O_CREAT):
+            for change in events.changes_of(event, args):
+                if is_cached_data(change.target or change.path):  # it may mark an item as done
+                    self._end()
         if event not in OUTSIDE_EVENTS:
             return
         modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe(1))]

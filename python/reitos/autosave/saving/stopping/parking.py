@@ -84,7 +84,7 @@ class Parking:
             self._schedule.parking = False
 
     def wait_for(self, is_due: Callable[[], bool]) -> bool:
-        """Returns True once a savepoint is due and the host copy is complete, or False once the GPU is back."""
+        """Returns True once a savepoint is due and needs no lease, or False once the GPU is back."""
         while gate.stay_parked():
             if time.monotonic() >= self._report_at:
                 self._report_at = math.inf

@@ -283,7 +283,6 @@ class Preemption:
     def on_return(self, restart_s: float) -> None:
         """Records that the run has loaded its savepoint, and how long its restart took."""
         self._restart_s = restart_s
-        self._rehearsals.trust_inherited()
         self._is_barred = False
         self._is_returning = True
 

@@ -307,6 +307,7 @@ class Execution:
         self.gather: evidence.Gather = evidence.alone
         self.point: Point | None = None  # of the savepoint that is being taken
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
+        self.step_lines: list[int] = []  # see Details
         self._loss: dict[str, Any] | None = None  # at that boundary
         self._loop_counts: list[dict[str, list[int]]] | None = None  # likewise, if it is that of a training
         self.divergence: str | None = None  # a clause, for as long as its loss has diverged
@@ -452,6 +453,7 @@ class Execution:
             ranks=self.describe_generation(log) if log and self.describe_generation else None,
             run=self.describe_run(),
             loop_counts=self._loop_counts if self.counters is not None else None,
+            step_lines=self.step_lines if any(self.step_lines) else [],
             work_s=round(self.work.seconds))
 
     def capture_files(self) -> Written:
@@ -592,7 +594,7 @@ class AutosaveRecord(Savepoint):
         self.admit: Callable[[str | None], bool] = lambda obstacle: False  # whether it is a successor
         self.decide_deferral: Callable[[bool], bool] = lambda is_exact: False  # see durability.py
         self._taken_at = time.time()
-        self._progress = execution.describe_progress(self._taken_at)
+        self.progress = execution.describe_progress(self._taken_at)  # further entries of its field `autosave`
         self._first_unsaved = execution.find_first_unsaved()
 
     @staticmethod
@@ -613,8 +615,8 @@ class AutosaveRecord(Savepoint):
         self._place = self._execution.where, self._execution.time
         self.timeline_name = str(self._execution.point or "")
         if self.resumable:
-            self._execution.last_taken = self._taken_at, self._progress
+            self._execution.last_taken = self._taken_at, self.progress
             self._execution.saved_work = self._execution.work.seconds
         details = self._execution.describe_savepoint(self._where, obstacle, self._first_unsaved)
         self.undo_log = details.undo_log
-        return {**super().record(notes), "autosave": details.to_record(self._progress)}
+        return {**super().record(notes), "autosave": details.to_record(self.progress)}

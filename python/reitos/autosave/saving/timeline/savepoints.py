@@ -7,7 +7,7 @@ import datetime
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from reitos.autosave.files.checks import evidence
 from reitos.autosave.files import file_clock
@@ -51,6 +51,19 @@ def describe_failure(why: str) -> str:
     return message("saves-were-failing", why=why)
 
 
+class Resize(NamedTuple):
+    """Says that the rank `rank` of a job of `size` continues from another number of ranks."""
+
+    parts: list[tuple[str | None, int]]  # each old rank's lineage, or None for this process's own, and version
+    rank: int
+    size: int
+
+    @property
+    def source(self) -> int:
+        """The old rank whose values this one takes."""
+        return min(self.rank, len(self.parts) - 1)
+
+
 @dataclass
 class Autosave(Details):
     """A stored savepoint, with its place in the history and what the user has chosen to do with it."""
@@ -70,6 +83,7 @@ class Autosave(Details):
     is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
     point: Point | None = None  # in the timeline, if it is the last of its series
     fork: ForkPoint | None = None  # it is another run's, and `version` is in that run's history
+    resize: Resize | None = None
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:

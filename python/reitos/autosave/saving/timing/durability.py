@@ -10,7 +10,8 @@ and the end of the cell has it written too. The normal path:
 5. poll() has it written if no successor comes, or if the machine may soon be gone.
 
 A savepoint is deferred only if there is memory for a successor beside it, disk space for writing it, and a
-store's process that would survive a lack of memory.
+store's process that would survive a lack of memory. Otherwise a loop that keeps exceeding the budget takes
+its savepoints less often, and each is written. That lasts until the loop ends or a save fails.
 
 If the successor fails, is worth less than its predecessor, or is not complete in all ranks, it is dropped and
 the predecessor is written. The next save is then complete, which is costly. So the predecessor is written
@@ -24,11 +25,14 @@ import ast
 import math
 import os
 import shutil
+import threading
 import time
+import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from reitos import _state
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.saving.timeline.execution import AutosaveRecord, Execution, Standing, Worth
 from reitos.autosave.saving.timing import write_budget
@@ -45,7 +49,7 @@ LIMIT_NEAR_S = 300  # around a job's time limit, which ends the store's process 
 NEGLIGIBLE_BYTES = 1 << 20  # a run with smaller savepoints publishes no demand
 SPACE_FACTOR = 2  # as in src/saving/history/statechan_parked.c, which also checks while a savepoint waits
 
-Loop = tuple[str, int]  # a file and a line
+Loop = tuple[str, range]  # a file and lines in it
 
 
 @dataclass
@@ -75,9 +79,15 @@ def outermost_loop(levels: list[Level]) -> Loop:
     for level in levels:
         for node in level.path:
             if isinstance(node, (ast.For, ast.AsyncFor, ast.While)):
-                return level.frame.f_code.co_filename, node.lineno
+                return level.frame.f_code.co_filename, range(node.lineno, (node.end_lineno or 0) + 1)
     frame = levels[0].frame  # the loop is a comprehension
-    return frame.f_code.co_filename, frame.f_lineno
+    return frame.f_code.co_filename, range(frame.f_lineno, frame.f_lineno + 1)
+
+
+def _is_running(file: str, lines: range) -> bool:
+    """Returns whether the main thread is within these lines, or in a call from them. For any thread."""
+    stack = traceback.walk_stack(_state.current_frames().get(threading.main_thread().ident or 0))
+    return any(frame.f_code.co_filename == file and line in lines for frame, line in stack)
 
 
 class Durability:
@@ -208,6 +218,7 @@ class Durability:
         """Makes way for the savepoint with this record. Call it before anything is captured."""
         record.replaces_deferred = self.write_unless_replaceable()
         record.admit = self._admit
+        self._schedule.write_interval = 0.0
         if self._queue.failures is not self._failures:
             self._failures = self._queue.failures
             self._durable_at.clear()
@@ -257,8 +268,14 @@ class Durability:
         if self._taken_at is not None:
             self._spacing = max(self._spacing, now - self._taken_at)
         size = self._saver.streaming.size
-        self._gap = write_budget.write_gap(size, self._find_share(size), self._spacing)
+        share = self._find_share(size)
+        self._gap = write_budget.write_gap(size, share, self._spacing)
         self._could_wait = self._has_capacity(size)
+        if self._next_loop == self._loop and (self._shares_fate or not self._could_wait):
+            # `size` includes what a GPU has only compared, and one large save need not recur. An overestimate
+            # would put work at risk, so this goes by the least of three.
+            recurring = min(size, *self._queue.saved_bytes)
+            self._schedule.write_interval = write_budget.write_gap(recurring, share, self._schedule.interval)
         if not self._could_wait or not self._may_defer(is_exact):
             return False
         if is_exact and self._ranks_defer is not None:
@@ -315,6 +332,8 @@ class Durability:
         if self._deferred and not record.is_encoded:  # a round of ranks may have chosen another name
             self._execution.last_name = self._deferred.last_name
         is_exact = record.resumable
+        if not (is_exact and is_complete):  # the next attempt must not wait for the budget
+            self._schedule.write_interval = 0.0
         self._taken_at = started
         self._ranks_defer = None
         self._ranks_replace = False
@@ -344,6 +363,8 @@ class Durability:
         """Has the deferred savepoint written once it should not wait any longer. For the timer's thread."""
         if self._demands.needs_renewal():
             self._use_demands(self._demands.renew)
+        if self._schedule.write_interval and not self._is_loop_saved():
+            self._schedule.write_interval = 0.0
         deferred = self._deferred
         if deferred is None:
             return
@@ -353,6 +374,12 @@ class Durability:
         if self._execution.durable_time and not sender.is_parked():
             self._execution.durable_time = ""
             self._saver.status_changed.emit()
+
+    def _is_loop_saved(self) -> bool:
+        """Returns whether the last savepoint's loop is still running, and no save has failed since."""
+        if self._queue.complaint or self._queue.unread_failure or self._loop is None:
+            return False
+        return _is_running(*self._loop)
 
     def describe_long_gap(self) -> str | None:
         """Returns a notice for a script, which has no status, if its durable savepoints are far apart."""

@@ -107,7 +107,10 @@ class LongInterval:
         gap = 0 if self._last is None else now - self._last
         self._last = now
         limit = max(timers.long_interval_s, schedule.interval)
-        if schedule.expected_interval() > limit:
+        if schedule.write_interval > max(limit, schedule.expected_interval()):
+            seconds = schedule.write_interval
+            why = message("write-budget-is-used")
+        elif schedule.expected_interval() > limit:
             seconds = schedule.expected_interval()
             why = message("savepoint-is-slow", seconds=schedule.expected_cost)
         elif schedule.planned_wait > limit:  # one slow save has used up the budget

@@ -3,6 +3,8 @@
 A save is due once the interval has passed and the cell's budget covers the pause that it is expected to take.
 That is the shorter of the last two, because a first save, or one on a briefly busy machine, costs what the next
 will not. For the same reason the first two saves leave no debt, and later outliers are forgiven up to a bound.
+Budget that earlier, cheaper saves have left over shortens no interval, so the share also holds late in a run.
+If savepoints cannot wait in memory, the write budget may lengthen the interval too (durability.py).
 
 Before a job's time limit, a save is also due halfway between the last one and the last moment at which one can
 start. If another iteration fits before that moment, one also ends in the second half. So the last boundary in
@@ -55,11 +57,13 @@ class Schedule:
         self._started = self._last_resumable = self._last_save = clock()
         self._spent = self._last_cost = 0.0
         self.expected_cost = 0.0  # of the next save
+        self.write_interval = 0.0  # that the write budget demands instead; any thread may reset it
         self.planned_wait = 0.0  # after the last resumable save; one slow save can make it exceed the interval
         self._charged = self._forgiven = 0.0  # parts of _spent: what counts against the budget, and outliers
         # Of the search for boundaries since the last save. It is charged with the next one, because a search
         # that used up the budget would end itself before it has found anything.
         self.search_cost = 0.0
+        self.total_cost = 0.0  # of all pauses, of the searches before them, and of the witnesses
         self._saves = 0
         self._least_cost = math.inf
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
@@ -73,7 +77,7 @@ class Schedule:
         self.skips_interval = False  # the next resumable save is due as soon as the budget allows it
         self.is_round_open: Callable[[], bool] | None = None  # in a job's rank, this alone makes a save due
         self._has_retry = self._has_retried = False
-        self._postponed_until = -math.inf
+        self._postponed_until = self._released_at = -math.inf
         self._limit = math.inf  # when the job ends
         # Whether the program has handled a signal that announces the limit. Its variables may then tell it to
         # stop, and a run that continued with those would stop too.
@@ -83,6 +87,10 @@ class Schedule:
     def last_cost(self) -> float:
         """The pause of the last save, or 0 if there has been none."""
         return self._last_cost
+
+    @property
+    def _least_interval(self) -> float:
+        return max(self.interval, self.write_interval)
 
     def set_time_left(self, seconds: float) -> None:
         """Records when the job reaches its time limit."""
@@ -131,10 +139,14 @@ class Schedule:
         """Whether the budget allows a resumable save now, due or not."""
         return self._is_affordable(self._clock(), RESUMABLE_SHARE)
 
+    def _affordable_at(self) -> float:
+        """Returns when the budget covers a resumable save, over the whole cell and since the last one."""
+        overall = self._started + (self._charged + self.expected_cost) / RESUMABLE_SHARE
+        return max(overall, self._last_resumable - self._last_cost + self.expected_cost / RESUMABLE_SHARE)
+
     def seconds_until_due(self) -> float:
         """Of the next resumable save; negative if it is overdue."""
-        affordable_at = self._started + (self._charged + self.expected_cost) / RESUMABLE_SHARE
-        return max(self._last_resumable + self.interval, affordable_at) - self._clock()
+        return max(self._last_resumable + self._least_interval, self._affordable_at()) - self._clock()
 
     def resumable_is_due(self) -> bool:
         return self.is_round_open() if self.is_round_open else self.is_own_time()
@@ -156,9 +168,9 @@ class Schedule:
         now = self._clock()
         if now < self._postponed_until or self.is_held:
             return False
-        if now - self._last_resumable < self.interval and not self.skips_interval:
+        if now - self._last_resumable < self._least_interval and not self.skips_interval:
             return False
-        return self._has_retry or self._is_affordable(now, RESUMABLE_SHARE)
+        return self._has_retry or now >= self._affordable_at()
 
     def can_wait(self) -> bool:
         """Whether a save that is due may be left to a later iteration, while the last one is being sent."""
@@ -174,6 +186,10 @@ class Schedule:
     def allow_retry(self) -> None:
         """The last save was in the wrong place. Once per resumable save, the next borrows from the budget."""
         self._has_retry, self._has_retried = not self._has_retried, True
+
+    def release(self) -> None:
+        """Ends a hold. An overdue savepoint gets its usual time to find a boundary before a snapshot is due."""
+        self.is_held, self._released_at = False, self._clock()
 
     def restart_interval(self) -> None:
         """Counts the next interval from now."""
@@ -198,12 +214,15 @@ class Schedule:
             return not in_loop
         if self.is_held:
             return False
-        now, wait = self._clock(), self.interval * (1 + LOOP_GRACE * in_loop)
-        return now - self._last_save >= wait and self._is_affordable(now, SNAPSHOT_SHARE)
+        now = self._clock()
+        due_at = max(self._last_save + self._least_interval, self._released_at)
+        due_at += self._least_interval * LOOP_GRACE * in_loop
+        return now >= due_at and self._is_affordable(now, SNAPSHOT_SHARE)
 
     def _charge(self, cost: float, elapsed: float) -> None:
         self._saves += 1
         self._spent += cost
+        self.total_cost += cost + self.search_cost
         self._charged += cost + self.search_cost
         self.search_cost = 0.0
         if self._saves <= TRIAL_SAVES:

@@ -14,6 +14,7 @@ import functools
 import importlib
 import io
 import multiprocessing
+import re
 import sys
 import traceback
 import types
@@ -25,7 +26,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.saving.workers import LINK_ATTRIBUTE, worker_images
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import class_name, find, is_a, python_class
-from reitos.state.common.user_code import own_modules
+from reitos.state.common.user_code import frame_module, own_modules
 from reitos.state.frames import frame_reader, liveness
 from reitos.state.frames.code_map import slot_names
 from reitos.state.frames.syntax import BEFORE, FIRST_PART, NEXT_ITEM, number_of
@@ -41,6 +42,9 @@ PROCESS_ATTRIBUTES = {"_identity", "_config", "_parent_pid", "_parent_name", "_p
                       "_args", "_kwargs", "_name", LINK_ATTRIBUTE}
 FILES = io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom
 CALLING_ITERATOR = type(iter(int, 0))
+# A call that keeps its items in native code until it has them all, as in `list(iter(queue.get, None))`.
+COLLECTING = re.compile(r"(list|tuple|set|dict|sorted|sum|min|max|b?'[^']*'\.join"
+                        r"|(\w+\.)?(deque|Counter|fromiter|DataFrame))\(")
 EVALUATED_FIRST = {**FIRST_PART, ast.While: "test", ast.Match: "subject", ast.BoolOp: "values"}
 LOCAL, OPERAND, PROCESS, GLOBAL, MEMBER = "local", "operand", "process", "global", "member"
 
@@ -84,11 +88,15 @@ class Call:
 
     def __init__(self, frame: types.FrameType) -> None:
         self.frame, self.name = frame, frame.f_code.co_name
+        if self.name.endswith("comp>"):  # the frame of a comprehension, before Python 3.12
+            raise NotResumable(message("worker-collects"))
         definition, code_map = frame_reader.source_of(frame.f_code)
         point = code_map.calls.get(frame.f_lasti) or code_map.loop_head_at(frame.f_lasti)
         if point is None:
             raise self._refusal()
         self.node = point[1]
+        if COLLECTING.match(ast.unparse(code_map.body.paths[self.node][-1])):
+            raise NotResumable(message("worker-collects"))
         if point[0] != NEXT_ITEM and (statement := _find_opened(code_map.body.paths[self.node])):
             point = BEFORE, number_of(statement)
         self._stack = frame_reader.Stack(frame, code_map.body, point)
@@ -142,7 +150,7 @@ def _list_calls(innermost: types.FrameType) -> list[Call]:
     """Returns the worker's own running functions, the outermost first."""
     calls = []
     for frame, _ in traceback.walk_stack(innermost):
-        module = str(frame.f_globals.get("__name__"))
+        module = frame_module(frame)
         if module == STARTER:
             break
         if module.startswith("multiprocessing.") and module not in WAITS:  # such as a call of a manager

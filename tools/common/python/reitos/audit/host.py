@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import fnmatch
 import functools
 import hashlib
@@ -10,7 +11,7 @@ import re
 import stat
 import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from reitos.audit.cache import PIECE_BYTES, Cache, Json, digest
@@ -102,6 +103,26 @@ def list_folder(path: str) -> list[str]:
         return []
 
 
+@functools.cache
+def describe_edits(metadata: Path) -> str:
+    """Returns the digests of a distribution's Python files that differ from its RECORD. Usually there are none.
+
+    Only files that are newer than RECORD are read. A copied environment may have many, but they match.
+    """
+    record = stat_or_none(f"{metadata}/RECORD")
+    if not record:
+        return ""
+    edits, site = "", metadata.parent
+    listing = (metadata / "RECORD").read_text(errors="replace")
+    for name, installed in re.findall(r"(?m)^(.+\.py),sha256=([\w-]+)", listing):
+        status = stat_or_none(f"{site}/{name}")
+        if status and status.st_mtime_ns > record.st_mtime_ns:
+            present = base64.urlsafe_b64encode(hashlib.sha256((site / name).read_bytes()).digest()).decode()
+            if not present.startswith(installed):  # RECORD omits the padding
+                edits += present
+    return edits
+
+
 class Packages:
     """The installed distributions, from the names of their metadata folders."""
 
@@ -116,6 +137,18 @@ class Packages:
                     self.versions[name], self._metadata[name] = found[2], Path(folder, entry)
                 else:
                     self.modules.add(entry.partition(".")[0])
+
+    def token(self, name: str) -> str:
+        """Identifies one distribution by its version and its edited files, or all of them by their versions."""
+        if name == "*":
+            return digest(self.identity())
+        return self.versions[name] + describe_edits(self._metadata[name]) if name in self.versions else ""
+
+    def imported(self, others: Collection[str] = ()) -> dict[str, str]:
+        """Returns the edits of each distribution behind a module that is imported, or among `others`."""
+        names = [name for module, providers in self.providers.items()
+                 if module in sys.modules or module in others for name in providers]
+        return {name: describe_edits(self._metadata[name]) for name in names if name != "reitos"}
 
     def identity(self, release: str | None = None) -> dict[str, str]:
         """`versions` for use in keys. Upgrading REITOS changes no result, and must not empty the caches.
@@ -253,7 +286,7 @@ class Host:
             value = self._requested.get(name, self.environment.get(name))
             return "" if value is None else digest(value)
         if kind == "package":
-            return digest(self.packages.identity()) if name == "*" else self.packages.versions.get(name, "")
+            return self.packages.token(name)
         if kind == "module":
             return "installed" if name in self.packages.modules else ""
         if kind in ("file", "stat", "list", "link"):

@@ -165,5 +165,5 @@ def report_inputs(host: Host, keys: Iterable[str]) -> None:
                 os.readlink(host.absolute(name))
             elif kind == "folder":
                 events.record(events.USES_FOLDER, "")
-            else:
+            elif kind == "stat":
                 os.stat(host.absolute(name))

@@ -105,6 +105,9 @@ class TaskCache:
             if _overspent[kind] > OVERHEAD_ALLOWANCE_S:
                 raise Uncacheable(TOO_FAST)
             with events.paused():
+                # The search for edits runs once per process, so it does not count as this task's overhead.
+                accesses.host_for(self.root, str(self.folder)).packages.imported()
+                started = time.thread_time()
                 task = _Task(self, identity, inputs)
             if task.reuse():
                 self.note(REUSED)
@@ -262,6 +265,8 @@ class _Task:
         if self.result is None and not any(event.kind in events.WRITES for event in self.observed):
             raise Uncacheable("has no result")
         inputs = accesses.collect_inputs(self.host, self.declared + self.observed + self.named)
+        packages = self.host.packages
+        inputs.update({f"package:{name}": packages.token(name) for name in packages.imported()})
         stored = self.result, self.seconds, self.printed, streams
         data = store.dump_result(stored, self.call, shares_memory)
         secrets = filter(None, map(os.environ.get, self.cache.secret_variables))

@@ -53,7 +53,7 @@ class MapCache:
             raise FileNotFoundError(f"inputs names a file that does not exist: {os.fspath(missing[0])}")
         try:
             # The caller has asked for reuse, so code that merely reads the clock does not prevent it.
-            code = Fingerprint(identity, may_assign_globals=True, may_be_volatile=True).digest
+            code = Fingerprint(identity, may_assign_globals=True, may_be_volatile=True)
         except Uncacheable as error:
             raise ValueError(f"cannot cache this map: its set-up or function {error}") from None
         if not isinstance(cache, TaskCache):
@@ -63,8 +63,10 @@ class MapCache:
         self._host = accesses.host_for(cache.root, str(cache.folder))
         self._has_warned = False
         python, packages, files = sys.implementation.cache_tag, self._host.packages, self._file_tokens(inputs)
+        edits = sorted(filter(None, packages.imported(code.packages).values()))
         self._keys = [
-            digest(FORMAT, "map", (python, packages.identity(release)), cache.context, code, files)
+            digest(FORMAT, "map", (python, packages.identity(release)), cache.context, code.digest, files,
+                   *edits)
             for release in (None, *KEYED_RELEASES)
         ]
         self._inputs: MapInputs | None = None

@@ -57,7 +57,7 @@ def _keep_selection(edit: Edit, selection: Any, dataset: Any) -> None:
 
 def keep_members(edit: Edit) -> None:
     for selection, dataset in _selections(edit):
-        edit.has_subsets = True
+        edit.split_lengths.add(len(dataset))
         _keep_selection(edit, selection, dataset)
         if write := edit.find(selection, "indices"):
             old, new = (node.value for node in write.nodes)
