@@ -5,6 +5,8 @@ import itertools
 import logging
 import os
 import signal
+import subprocess
+import sys
 import time
 
 import reitos
@@ -56,6 +58,31 @@ def check_context_stays_resident_in_dask_workers():
                 list(ctx.map(add, range(9)))
             with raises(contexts.SetupError, "absent"):
                 ctx.wait_ready()
+
+
+LEAVES_CALLS = """
+import reitos, sys, threading
+from distributed import Client
+from scenario_tools import await_log, log
+name = sys.argv[1]
+client = Client(n_workers=1, processes=False, dashboard_address=None)
+ctx = reitos.sticky(dict, client=client)
+ctx.submit(lambda _: await_log(f"{name}-exits") and log(name))
+if name == "closes":
+    client.close()
+threading._register_atexit(log, f"{name}-exits")  # it runs before the context's handler
+"""
+
+
+def check_exit_waits_for_calls_or_names_them():
+    def run(name):
+        command = sys.executable, "-c", LEAVES_CALLS, name
+        return subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=True).stderr
+
+    said = run("waits")
+    assert len(logged("waits")) == 1 and "unfinished" not in said, said
+    said = run("closes")
+    assert "Dropped unfinished sticky calls" in said, said
 
 
 def check_dask_workers_are_killed_retired_and_replaced():

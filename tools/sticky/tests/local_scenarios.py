@@ -2,18 +2,22 @@
 
 import argparse
 import concurrent.futures
+import contextlib
 import dataclasses
 import fcntl
 import functools
 import gc
 import itertools
 import logging
+import math
 import multiprocessing
 import os
 import pickle
 import random
+import resource
 import signal
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -25,7 +29,7 @@ from pathlib import Path
 import reitos
 from reitos import contexts
 from reitos.audit import events
-from reitos.contexts import frames, lookahead
+from reitos.contexts import calls, frames, lookahead
 from reitos.tasks import TaskCache
 from scenario_tools import (
     add,
@@ -406,20 +410,43 @@ def check_killed_owner_leaves_nothing():
     assert not Path(logged("socket")[0]).parent.exists()
 
 
+LEAVES_CALLS = """
+import atexit, reitos, sys
+from scenario_tools import await_log, log
+def submit():
+    ctx = reitos.sticky(dict)
+    ctx.submit(lambda _: await_log(f"{sys.argv[1]}-exits") and log(sys.argv[1]))
+    ctx.map(lambda _, n: log(sys.argv[1]), range(300))
+submit()
+if sys.argv[1] == "fails":
+    raise RuntimeError
+atexit.register(log, f"{sys.argv[1]}-exits")  # it runs before the context's handler
+"""
+
+
+def check_exit_waits_for_calls_unless_the_program_fails():
+    for name, status, count in ("succeeds", 0, 301), ("fails", 1, 0):
+        done = subprocess.run([sys.executable, "-c", LEAVES_CALLS, name], capture_output=True, timeout=DEADLINE)
+        assert (done.returncode, len(logged(name))) == (status, count), done.stderr
+
+
 def check_exposed_function():
+    def pack(*frame):
+        return b"".join(frames.pack_parts(*frame))
+
     with reitos.sticky(load_state) as ctx:
         path, slot = ctx.expose(lambda state, data: str(state["offset"] // int(data)).encode())
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(path)
             for number, (where, data) in enumerate([(slot, b"4"), (slot, b"0"), (slot + 1, b"")]):
-                client.sendall(frames.pack(frames.CALL, number, where, data))
+                client.sendall(pack(frames.CALL, number, where, data))
             reader, replies = frames.FrameReader(client), {}
             while len(replies) < 3:
                 replies |= {n: (kind, data) for kind, n, _, data in reader.read() if kind != frames.STARTED}
             assert replies[0] == (frames.RESULT, b"25") and replies[2][0] == frames.FAILED
             assert replies[1][0] == frames.ERROR and replies[1][1].startswith(b"ZeroDivisionError")
-            client.sendall(frames.pack(frames.CALL, 9, slot, b"1") + frames.pack(frames.RESIZE, value=0))
-            with raises(EOFError):  # only the owner may resize
+            client.sendall(pack(frames.CALL, 9, slot, b"1") + pack(frames.RESIZE, 0, 0, b""))
+            with contextlib.suppress(EOFError, ConnectionError):  # only the owner may resize
                 while True:
                     reader.read()
         assert ctx.submit(add, 1).result() == 101
@@ -653,6 +680,145 @@ def check_unread_results_of_a_map_are_bounded():
         del dropped
     assert [result[-1] for result in results] == list(range(20, 200))
     assert sorted(map(int, logged("calls"))) == list(range(250))
+
+
+def count_memory_files():
+    links = []
+    for entry in Path("/proc/self/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it has just been closed
+            links.append(os.readlink(entry))
+    return sum("memfd:reitos-sticky" in link for link in links)
+
+
+def check_large_arrays_are_copies_that_survive_a_retry():
+    import numpy as np
+
+    def spoil_and_crash_once(state, array, claim):
+        array += 1
+        if not logged("crashed"):
+            log("crashed")
+            os._exit(1)
+        return array, array, np.asfortranarray(array.reshape(1024, -1)), claim
+
+    def keep(state, array):
+        return state.setdefault("first", array)
+
+    array = np.arange(1 << 19, dtype=float)
+    with reitos.sticky(load_state) as ctx:
+        ctx.submit(hold)
+        changed = array.copy()
+        future = ctx.submit(spoil_and_crash_once, changed, claim=Claim("sent by value"))
+        changed[:] = -1
+        assert count_memory_files() == 1
+        log("release")
+        first, same, columns, claim = future.result()
+        assert first is same and (first == array + 1).all() and claim == Claim("sent by value")
+        assert columns.flags.f_contiguous and (columns.ravel() == first).all()
+        first[:] = 0
+
+        results = list(ctx.map(lambda _, a, n: a * n, itertools.repeat(array), range(100)))  # files are reused
+        assert all((result == array * n).all() for n, result in enumerate(results))
+        assert all((result == array).all() for result in ctx.map(keep, (array + n for n in range(100))))
+        with raises(ZeroDivisionError):
+            ctx.submit(lambda _, a: len(a) / 0, array).result()
+        wait_until(lambda: not count_memory_files(), "the files to be closed")
+
+        for reused in 0, 1:
+            with TaskCache("cache") as cache:
+                (result,) = ctx.map(lambda _, a: -a, [array], cache=cache)
+                assert (result == -array).all() and cache.outcomes()["reused"] == reused
+
+    resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+    with reitos.sticky(load_state) as ctx:
+        assert (ctx.submit(add, array).result() == array + 100).all()
+
+
+def check_arrays_count_toward_the_bounds_on_memory():
+    import numpy as np
+
+    calls.PENDING_BYTES_MAX = lookahead.UNREAD_BYTES_MAX = 16 << 20
+    array, taken = np.zeros(4 << 20, np.uint8), itertools.count()
+    with reitos.sticky(load_state) as ctx:
+        ctx.submit(hold)
+        results = ctx.map(add, (array for _ in taken))
+        assert count_memory_files() == 4
+        log("release")
+        for _ in range(20):
+            assert next(results)[-1] == 100
+            ctx.submit(add, 0).result()
+        assert next(taken) < 40
+        results.close()
+
+
+def start_chunked(**options):
+    """Returns a context in which the clock decides nothing: every call is quick, and no chunk runs late."""
+
+    def set_up():
+        frames.CHUNK_S = math.inf
+        return load_state()
+
+    frames.CHUNK_S = math.inf
+    return reitos.sticky(set_up, max_pending=64, **options)
+
+
+def is_in_chunk():
+    return sys._getframe(2).f_code.co_name == "_run_chunk"
+
+
+def check_chunks_behave_like_single_calls():
+    def refill():
+        buffer = [0]
+        for buffer[0] in range(500):
+            yield buffer
+
+    def accumulate(state, buffer):
+        buffer.append(is_in_chunk())
+        state.setdefault("last", [])[:] = buffer
+        return state["last"]
+
+    def read_until(kind, results):
+        found = []
+        with raises(kind):
+            found.extend(results)
+        return len(found)
+
+    with start_chunked(workers=2) as ctx:
+        results = list(ctx.map(accumulate, refill()))
+        assert results == [[n, n >= 64] for n in range(500)]
+        mixed = [None, 1.5, b"bytes", (frames.ERROR, b""), Claim("class"), bytes(1 << 17), *range(9)] * 30
+        assert list(ctx.map(lambda _, value: value, mixed)) == mixed
+        assert read_until(ZeroDivisionError, ctx.map(lambda _, n: 1 / (n - 203), range(500))) == 203
+        assert read_until(ZeroDivisionError, ctx.map(add, (1 / (n - 203) for n in range(500)))) == 203
+        unpicklable = [*range(203), threading.Lock()]
+        assert read_until(contexts.SerializationError, ctx.map(add, unpicklable)) == 203
+        results = ctx.map(lambda _, n: threading.Lock() if n == 203 else n, range(500))
+        assert read_until(contexts.SerializationError, results) == 203
+        results = ctx.map(lambda _, n: os._exit(1) if n == 203 else n, range(500))
+        assert read_until(contexts.WorkerLostError, results) == 203
+        endless = itertools.count()
+        assert list(itertools.islice(ctx.map(add, endless), 300)) == list(range(100, 400))
+        assert next(endless) <= 300 + 64
+    for options in {"retries": 0}, {"timeout": DEADLINE}:
+        with start_chunked(**options) as ctx:
+            assert not any(ctx.map(lambda *_: is_in_chunk(), range(200)))
+
+
+def check_calls_that_a_chunk_leaves_run_once():
+    def run(state, n):
+        log("runs", n)
+        if n == 70 and (child := os.fork()):  # the child returns too
+            os.waitpid(child, 0)
+        if n == 130:
+            frames.CHUNK_S = -1  # from the next chunk on, each call is too slow
+        return bytes(1 << 17) if n == 100 else n, is_in_chunk()
+
+    with start_chunked() as ctx:
+        unread = ctx.map(run, range(400))
+        results = list(itertools.islice(unread, 165))
+    results += unread
+    assert sorted(map(int, logged("runs"))) == list(range(400))
+    assert [value for value, _ in results] == [*range(100), bytes(1 << 17), *range(101, 400)]
+    assert [results[n][1] for n in (100, 101, 160, 161)] == [True, False, True, False]
 
 
 def check_idioms_of_process_pools():

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import _thread
+import collections
 import pickle
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from typing import Any
 
-from reitos.contexts import errors, frames, serialize
+from reitos.contexts import arrays, errors, frames, serialize
 from reitos.contexts.backend import Backend
 from reitos.contexts.lookahead import Lookahead, RecalledError
 
 PENDING_BYTES_MAX = 256 << 20
+SPARE_FILES_MAX = 4  # none are kept unless calls are pending
 SHUT_DOWN = "cannot submit to a context that was shut down"
 
 Store = Callable[[Any, bytes], Any]  # takes a reply and its pickle, and returns the result
@@ -47,7 +49,9 @@ class Call(Future[Any]):
     run_seconds: float | None = None
     result_bytes = 0
     is_recalled = False
+    items: list[Any]  # only if it is a chunk (mapping.py)
     _request: tuple[bytes, bytes, Store | None, Lookahead] | None = None  # while a map may submit it again
+    _file: arrays.MemoryFile | None = None
     _number = 0
     _is_notified = False  # of the start or the cancellation; Future allows that only once
 
@@ -77,7 +81,7 @@ class Call(Future[Any]):
     def recall(self) -> None:
         """Unless the call has started, it ends with RecalledError, and resubmit() can then replace it."""
         pending = self._pending
-        if pending is not None and not self.is_recalled:
+        if pending and self._request and not self.is_recalled:
             self.is_recalled = True
             pending.backend.cancel(self._number)
 
@@ -104,16 +108,19 @@ class Call(Future[Any]):
             assert self.cancelled()
         finally:
             _current.is_delivering = was_delivering
-            self._store = None
+            if self._file and kind == frames.RESULT:  # otherwise a worker or a map may still use it
+                pending.spare_files.append(self._file)
+            self._store = self._file = None
             pending.remove(self)
 
     def _settle(self, kind: int, value: int, payload: bytes) -> None:
         if self.is_recalled and (kind, value) == (frames.FAILED, frames.FAIL_CANCELLED):
             self.set_exception(RecalledError())
             return
+        parcel = pickle.loads(payload) if self._file and kind == frames.RESULT else None
         if self._request:
-            self.result_bytes = len(payload)
-            self._request[-1].note_result(len(payload))
+            self.result_bytes = len(payload) + (sum(parcel.sizes) if parcel else 0)
+            self._request[-1].note_result(self.result_bytes)
             self._request = None
         if kind == frames.FAILED:
             if value != frames.FAIL_CANCELLED or not self.cancel():
@@ -124,7 +131,7 @@ class Call(Future[Any]):
             self.set_exception(errors.decode(payload))
             return
         try:
-            result = serialize.load(payload, "the result")
+            result = parcel.unpack("the result") if parcel else serialize.load(payload, "the result")
         except errors.SerializationError as error:
             self.set_exception(error)
             return
@@ -151,6 +158,7 @@ class PendingCalls:
 
     def __init__(self, backend: Backend, limit: int) -> None:
         self.backend, self.limit = backend, limit
+        self.spare_files = collections.deque[arrays.MemoryFile](maxlen=SPARE_FILES_MAX)
         self._lock = threading.RLock()  # garbage collection may abandon a context at any time
         self._changed = threading.Condition(self._lock)
         self._calls: dict[Call, int] = {}  # the size of each, oldest first
@@ -169,7 +177,10 @@ class PendingCalls:
         self, function: bytes, arguments: bytes, store: Store | None = None, lookahead: Lookahead | None = None
     ) -> Call:
         """Blocks while it is full, except in a callback, which would be waiting for its own thread."""
-        call = Call(self, store)
+        call, size = Call(self, store), len(arguments)
+        if type(arguments) is arrays.Arguments:
+            call._file = arguments.file
+            size += arguments.array_bytes
         if lookahead:
             call._request = function, arguments, store, lookahead
         with self._lock:
@@ -177,8 +188,8 @@ class PendingCalls:
                 self._wait_for(lambda: not self._accepting or not self.is_full())
             if not self._accepting:
                 raise RuntimeError(SHUT_DOWN)
-            self._calls[call] = len(arguments)
-            self._bytes += len(arguments)
+            self._calls[call] = size
+            self._bytes += size
         try:
             call._number = self.backend.submit(function, arguments, call)
         except BaseException:  # an interrupt
@@ -189,6 +200,8 @@ class PendingCalls:
     def remove(self, call: Call) -> None:
         with self._lock:
             self._bytes -= self._calls.pop(call, 0)  # absent if its submission was interrupted
+            if not self._calls:
+                self.spare_files.clear()
             if self._is_awaited:
                 self._is_awaited = False
                 self._changed.notify_all()

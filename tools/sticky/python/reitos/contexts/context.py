@@ -10,13 +10,15 @@ import math
 import numbers
 import os
 import pickle
+import sys
+import threading
 import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sized
 from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from reitos.contexts import frames, output, serialize
+from reitos.contexts import arrays, frames, output, serialize
 from reitos.contexts.backend import Backend, Settings, Status
 from reitos.contexts.calls import SHUT_DOWN, Call, PendingCalls
 from reitos.contexts.local import LocalBackend
@@ -34,12 +36,27 @@ SECONDS_MAX = 1e9
 NO_KEYWORDS: dict[str, Any] = {}
 
 _backends = weakref.WeakSet[Backend]()
+_owners = weakref.WeakKeyDictionary[PendingCalls, int]()  # the process of each context, even of a dropped one
+
+
+def _await_calls() -> None:
+    """Waits for the submitted calls when the program exits, as the standard executors do.
+
+    It does not after an uncaught exception, or in an interactive session, whose kernel may be restarting.
+    """
+    if not hasattr(sys, "last_value") and not hasattr(sys, "ps1"):
+        for pending, pid in list(_owners.items()):
+            if pid == os.getpid():
+                pending.shut_down(wait=True)
 
 
 @atexit.register
 def _close_backends() -> None:
-    for backend in list(_backends):
-        backend.close()
+    try:
+        _await_calls()
+    finally:
+        for backend in list(_backends):
+            backend.close()
 
 
 def _check_count(name: str, value: Any, low: int, high: int) -> int:
@@ -123,11 +140,17 @@ class StickyContext(Executor):
                 self._backend = DaskBackend(settings(pickled), client)
             weakref.finalize(self._backend, resources.pop_all().close)
         self._pending = PendingCalls(self._backend, max_pending)
+        self._spare_files = self._pending.spare_files if client is None and arrays.is_supported() else None
+        # Dask has batches of its own. A lost chunk runs again, and a timeout could not name its call.
+        self._allows_chunks = client is None and retries > 0 and timeout is None
         self._pickles = serialize.FunctionPickles()
         self._maps = weakref.WeakSet[MapResults]()
         self._unread_maps: set[MapResults] = set()
         self._pid = os.getpid()
         _backends.add(self._backend)
+        _owners[self._pending] = self._pid
+        if client is not None:  # Dask's client and thread pools may be closed by the time of atexit's handlers
+            threading._register_atexit(_await_calls)  # type: ignore[attr-defined]
         # Running a cell again must not leave the previous context's workers behind.
         weakref.finalize(self, _abandon, self._pending).atexit = False
 
@@ -145,11 +168,8 @@ class StickyContext(Executor):
 
     def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call:
         """Schedules function(state, *args, **kwargs). Blocks while `max_pending` calls are unfinished."""
-        self._check_process()
-        if self._setup_globals:
-            self._warn_of_globals(function)
-        pickled = self._pickles.get(function)
-        return self._pending.submit(pickled, serialize.dump((args, kwargs), "an argument", copies_views=True))
+        pickled = self._pickle_function(function)
+        return self._pending.submit(pickled, arrays.dump_arguments((args, kwargs), self._spare_files))
 
     def map(
         self,
@@ -166,10 +186,7 @@ class StickyContext(Executor):
         With `cache`, a folder or TaskCache, results are stored as they arrive and reused by later maps.
         `inputs` lists the files and folders to depend on, besides those that the workers are seen to read.
         """
-        self._check_process()
-        if self._setup_globals:
-            self._warn_of_globals(function)
-        pickled, items = self._pickles.get(function), zip(*iterables)
+        pickled, items = self._pickle_function(function), zip(*iterables)
         stored = None
         if cache is not None:
             from reitos.tasks.map_cache import MapCache
@@ -183,7 +200,8 @@ class StickyContext(Executor):
             entry = stored.find(args) if stored else None
             if entry and (future := entry.reuse()):
                 return future
-            arguments = serialize.dump((args, NO_KEYWORDS), "an argument", copies_views=True)
+            # The cache stores a result's pickle, which must therefore have its arrays in it.
+            arguments = arrays.dump_arguments((args, NO_KEYWORDS), None if entry else self._spare_files)
             if entry:
                 return self._pending.submit(reporting, arguments, entry.store, lookahead)
             return self._pending.submit(pickled, arguments, None, lookahead)
@@ -192,6 +210,8 @@ class StickyContext(Executor):
         total = min(sizes, default=None)
         bar = open_progress_bar(getattr(function, "__name__", "map"), total) if progress else None
         results = MapResults(self._pending, lookahead, submit, items, total, timeout, bar, self._unread_maps)
+        if self._allows_chunks and not stored:
+            results.chunked_function = pickled
         self._maps.add(results)
         try:
             results.submit_ahead()
@@ -238,9 +258,13 @@ class StickyContext(Executor):
         self._pending.shut_down(wait=False)
         self._backend.close()
 
-    def _warn_of_globals(self, function: object) -> None:
-        """The idiom of a process pool's initializer would silently use the caller's value."""
-        if names := self._setup_globals & serialize.find_globals(function, serialize.READS):
+    def _pickle_function(self, function: Callable[..., Any]) -> bytes:
+        """Checks that the function can be called from here, and returns its pickle."""
+        if os.getpid() != self._pid:
+            raise RuntimeError("a sticky context cannot be used in a forked process")
+        # The idiom of a process pool's initializer would silently use the caller's value.
+        written = self._setup_globals
+        if written and (names := written & serialize.find_globals(function, serialize.READS)):
             self._setup_globals -= names
             warnings.warn(
                 f"the function does not see the global {', '.join(sorted(names))} that the set-up assigns, "
@@ -248,7 +272,4 @@ class StickyContext(Executor):
                 "the function's first argument",
                 stacklevel=3,
             )
-
-    def _check_process(self) -> None:
-        if os.getpid() != self._pid:
-            raise RuntimeError("a sticky context cannot be used in a forked process")
+        return self._pickles.get(function)

@@ -9,7 +9,9 @@ from __future__ import annotations
 import collections
 import dataclasses
 import itertools
+import logging
 import os
+import pickle
 import threading
 import time
 from concurrent.futures import Future
@@ -163,7 +165,10 @@ class DaskBackend:
                 is_cold = not all(worker.is_warm for worker in self._workers.members.values())
                 self._wake.wait(COLD_POLL_S if self._waiting and is_cold else MEMBERS_POLL_S)
         except Exception as error:
-            self._end(frames.FAIL_WORKER_LOST, f"cannot use the Dask cluster: {errors.summarize(error)}")
+            text = f"cannot use the Dask cluster: {errors.summarize(error)}"
+            if self._waiting or self._batches:  # the program may never ask their futures
+                logging.getLogger(__name__).warning(f"Dropped unfinished sticky calls: {text}")
+            self._end(frames.FAIL_WORKER_LOST, text)
         finally:
             self._placeholders.clear()
 
@@ -232,9 +237,9 @@ class DaskBackend:
             is_short = bool(calls) and self._estimate(calls[0]).seconds < BATCH_S
             if not calls or (must_be_short and not is_short):
                 return None
-            packed = dask_plugins.pack_batch(
-                worker.identity, [(call.function, call.arguments) for call in calls], not worker.has_refused
-            )
+            # One opaque value, because Dask would search a list for futures. It has each function only once.
+            payloads = [(call.function, call.arguments) for call in calls]
+            packed = pickle.dumps((worker.identity, payloads, not worker.has_refused), 5)
             task = self._client.submit(
                 self._run_batch, self._name, packed, key=_make_key(), workers=[worker.address]
             )

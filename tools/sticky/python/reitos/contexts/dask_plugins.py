@@ -7,20 +7,11 @@ need REITOS, and a worker without it fails the calls instead of failing to join.
 from __future__ import annotations
 
 import dataclasses
-import pickle
 from collections.abc import Callable
 from typing import Any
 
 import reitos
 from reitos.contexts.backend import Settings
-
-
-def pack_batch(identity: bytes, calls: list[tuple[bytes, bytes]], may_refuse: bool) -> bytes:
-    """The arguments of DaskHost.run() as one opaque value, because Dask would search a list for futures.
-
-    Pickle stores a function once, however many calls share it.
-    """
-    return pickle.dumps((identity, calls, may_refuse), 5)
 
 
 def make_batch_task(is_concurrent: bool) -> Callable[[str, bytes], Any]:

@@ -6,12 +6,11 @@ import asyncio
 import dataclasses
 import threading
 import time
-import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-from reitos.contexts import dask_plugins, errors, frames, output
+from reitos.contexts import dask_plugins, errors, output
 
 MEMBERS_POLL_S = 0.5
 COLD_POLL_S = 0.05
@@ -107,10 +106,7 @@ class DaskWorkers:
         if not self._has_warned and any(other.is_warm for other in self.members.values()):
             for failure in self._failures()[:1]:
                 self._has_warned = True
-                text = (
-                    f"a sticky context has fewer workers: {errors.decode_failure(frames.FAIL_SETUP, failure)}"
-                )
-                warnings.showwarning(text, RuntimeWarning, "reitos", 0, line="")
+                errors.warn_of_failed_setup(failure)
 
     def _failures(self) -> list[bytes]:
         return [w.readiness for w in self.members.values() if isinstance(w.readiness, bytes)]

@@ -7,6 +7,7 @@ import copyreg
 import pickle
 import traceback
 import types
+import warnings
 from concurrent.futures import BrokenExecutor, CancelledError
 from typing import Any
 
@@ -109,3 +110,9 @@ def decode_failure(failure: int, payload: bytes) -> BaseException:
     if has_exception:
         error.__cause__ = decode(payload)
     return error
+
+
+def warn_of_failed_setup(payload: bytes) -> None:
+    """Unlike warnings.warn(), it does not raise in a backend's thread if warnings are errors."""
+    text = f"a sticky context has fewer workers: {decode_failure(frames.FAIL_SETUP, payload)}"
+    warnings.showwarning(text, RuntimeWarning, "reitos", 0, line="")

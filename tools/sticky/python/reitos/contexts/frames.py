@@ -18,27 +18,17 @@ FAIL_CANCELLED, FAIL_SETUP, FAIL_WORKER_LOST, FAIL_TIMEOUT, FAIL_UNDEFINED = ran
 
 READ_SIZE = 64 << 10
 
+# A chunk is a CALL whose payload is a list, with the arguments of several calls of a map (mapping.py).
+CHUNK_S = 0.01  # a worker starts no call of a chunk later than this
+SCALARS = {type(None), bool, int, float}  # these cannot change, so a chunk need not pickle each by itself
+
 Frame = tuple[int, int, int, bytes]  # type, id, value, payload
 
 
-def pack(kind: int, number: int = 0, value: int = 0, payload: bytes = b"") -> bytes:
-    return HEADER.pack(len(payload), kind, number, value) + payload
-
-
 def pack_parts(kind: int, number: int, value: int, payload: bytes) -> tuple[bytes, ...]:
-    """Like pack(), but does not copy a large payload."""
+    """Returns the frame in two parts if its payload is large, so as not to copy that."""
     header = HEADER.pack(len(payload), kind, number, value)
     return (header + payload,) if len(payload) < READ_SIZE else (header, payload)
-
-
-def join_setup(configuration: bytes, setup: bytes) -> bytes:
-    """The payload of a SETUP frame, which the dispatcher does not read."""
-    return b"".join((len(configuration).to_bytes(4, "little"), configuration, setup))
-
-
-def split_setup(payload: bytes) -> tuple[bytes, bytes]:
-    end = 4 + int.from_bytes(payload[:4], "little")
-    return payload[4:end], payload[end:]
 
 
 class FrameReader:
@@ -49,8 +39,10 @@ class FrameReader:
         self._rest = b""  # less than a header
 
     def read(self) -> list[Frame]:
-        """Returns all frames that one read brings, which may be none. Raises EOFError."""
-        data, at, found = self._rest + self._receive(READ_SIZE), 0, []
+        """Returns all frames that one read brings, which may be none. Raises EOFError or ConnectionError."""
+        if not (data := self._connection.recv(READ_SIZE)):
+            raise EOFError
+        data, at, found = self._rest + data, 0, []
         while at + HEADER.size <= len(data):
             length, kind, number, value = HEADER.unpack_from(data, at)
             at += HEADER.size + length
@@ -67,20 +59,8 @@ class FrameReader:
         with file.getbuffer() as view:
             view[:received] = start
             while received < length:
-                try:
-                    count = self._connection.recv_into(view[received:], 0, socket.MSG_WAITALL)
-                except ConnectionResetError:
-                    count = 0
+                count = self._connection.recv_into(view[received:], 0, socket.MSG_WAITALL)
                 if not count:
                     raise EOFError
                 received += count
         return file.getvalue()
-
-    def _receive(self, size: int) -> bytes:
-        try:
-            data = self._connection.recv(size)
-        except ConnectionResetError:
-            data = b""
-        if not data:
-            raise EOFError
-        return data

@@ -8,6 +8,7 @@ import dataclasses
 import itertools
 import math
 import os
+import pickle
 import queue
 import shutil
 import socket
@@ -15,7 +16,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-import warnings
 from collections.abc import Callable
 
 import reitos
@@ -72,21 +72,14 @@ def _worker_environment(workers: int) -> dict[str, str]:
     return {**os.environ, **dict.fromkeys(THREAD_VARIABLES, str(threads))}
 
 
-class Reply:
-    """A receiver for a thread that waits."""
-
-    def __init__(self) -> None:
-        self._frame = queue.SimpleQueue[tuple[int, int, bytes]]()
+class Reply(threading.Event):
+    """A receiver for a thread that waits. Every call is answered, at the latest when its backend ends."""
 
     def notify_started(self) -> None:
         """Only the final reply matters."""
 
-    def deliver(self, kind: int, value: int, payload: bytes) -> None:
-        self._frame.put((kind, value, payload))
-
-    def wait(self) -> tuple[int, int, bytes]:
-        """Needs no deadline: every call is answered, at the latest when its backend ends."""
-        return self._frame.get()
+    def deliver(self, *frame: object) -> None:
+        self.set()
 
 
 class LocalBackend:
@@ -127,7 +120,7 @@ class LocalBackend:
         self._has_warned = self._closing = False
         self._ended: tuple[int, bytes] | None = None  # how calls fail now that the dispatcher has gone
         self.last_used = eviction.clock()
-        self._send(frames.SETUP, payload=frames.join_setup(settings.output, settings.setup))
+        self._send(frames.SETUP, payload=pickle.dumps((settings.output, settings.setup)))
         self.resize(settings.workers)
         self._writer = threading.Thread(target=self._write_frames, name="reitos-sticky-writer", daemon=True)
         self._reader = threading.Thread(target=self._read_frames, name="reitos-sticky-reader", daemon=True)
@@ -201,12 +194,6 @@ class LocalBackend:
         self._outbox.put(frames.pack_parts(kind, number, value, payload))
 
     def wait_ready(self, timeout: float | None) -> None:
-        if failure := self.await_setup(timeout):
-            raise errors.decode_failure(frames.FAIL_SETUP, failure)
-
-    def await_setup(self, timeout: float | None) -> bytes | None:
-        """Returns the last failure if no worker could build the state."""
-
         def is_settled() -> bool:
             if self._ended or len(self._build_seconds) >= self._target:
                 return True
@@ -218,7 +205,8 @@ class LocalBackend:
                 raise TimeoutError(f"{len(self._build_seconds)} of {self._target} workers are ready")
             if self._ended:
                 raise errors.decode_failure(*self._ended)
-            return None if self._target else self._setup_failure
+            if self._setup_failure and not self._target:
+                raise errors.decode_failure(frames.FAIL_SETUP, self._setup_failure)
 
     def has_lost_dispatcher(self) -> bool:
         return self._ended is not None and not self._closing
@@ -269,7 +257,7 @@ class LocalBackend:
         try:
             while True:
                 self._deliver(reader.read())
-        except EOFError:
+        except (EOFError, ConnectionError):
             return
         finally:
             self._finish()
@@ -307,9 +295,8 @@ class LocalBackend:
             self._changed.notify_all()
         if kind == frames.READY and value:
             eviction.enforce_limit(self)
-        if failure:  # warn() would raise in this thread if warnings are errors
-            text = f"a sticky context has fewer workers: {errors.decode_failure(frames.FAIL_SETUP, failure)}"
-            warnings.showwarning(text, RuntimeWarning, "reitos", 0, line="")
+        if failure:
+            errors.warn_of_failed_setup(failure)
 
     def _finish(self) -> None:
         with contextlib.suppress(OSError):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import collections
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from typing import Any
 
 UNREAD_BYTES_MAX = 256 << 20
@@ -24,7 +23,7 @@ class Lookahead:
     """note_result() is for any thread. The rest is for the map's reader."""
 
     def __init__(self, calls_max: int, count_workers: Callable[[], int]) -> None:
-        self.futures = collections.deque[Future[Any]]()  # unread, in order
+        self.futures = collections.deque[Any]()  # unread, in order
         self.window = self._calls_max = calls_max
         self.has_recalled = False
         self._lock = threading.RLock()  # so that nothing is recalled after disable()

@@ -1,14 +1,22 @@
-"""The iterator that StickyContext.map() returns."""
+"""The iterator that StickyContext.map() returns.
+
+A map starts with a future for each call. While the recent calls were quick, it replaces those with chunks of
+calls, two for each worker. The calls that a chunk has not answered, because one was slow or its worker died,
+are submitted singly. The failure of a call therefore always appears at that call's place.
+"""
 
 from __future__ import annotations
 
+import collections
 import concurrent.futures
+import contextlib
 import pickle
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any
 
+from reitos.contexts import arrays, errors, frames, serialize
 from reitos.contexts.calls import Call, PendingCalls
 from reitos.contexts.lookahead import Lookahead, RecalledError
 
@@ -27,6 +35,10 @@ class MapResults(Iterator[Any]):
     Closing or dropping it after the first result, or an exception, cancels the calls that have not started.
     """
 
+    chunked_function = b""  # set it if calls may travel in chunks
+    _chunk_size = 0  # unless calls are quick
+    _recent_seconds = 0.0  # a decaying sum of the run times, over about `max_pending` calls
+
     def __init__(
         self,
         pending: PendingCalls,
@@ -43,11 +55,12 @@ class MapResults(Iterator[Any]):
         self._items: Iterator[tuple[Any, ...]] | None = items
         self._deadline = None if timeout is None else time.monotonic() + timeout
         self._lookahead, self._futures = lookahead, lookahead.futures
+        self._received = collections.deque[Any]()  # the results that precede those of the futures
         self._unread, self._is_started = unread, False
         unread.add(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self._items is not None or self._futures:
+        if self._items is not None or self._futures or self._received:
             raise pickle.PicklingError("the map has results that were not read")
         return iter, ((),)
 
@@ -55,7 +68,10 @@ class MapResults(Iterator[Any]):
         lookahead = self._lookahead
         if lookahead.has_recalled:
             self._resubmit(lookahead.window)
-        while len(self._futures) < lookahead.window and not (self._futures and self._pending.is_full()):
+        if not self._chunk_size and self._futures and hasattr(self._futures[-1], "items"):
+            return  # chunks still fill the window
+        window = lookahead.window // (self._chunk_size or 1)
+        while len(self._futures) < window and not (self._futures and self._pending.is_full()):
             if not self._submit_next():
                 self._unread.discard(self)
                 return
@@ -76,6 +92,12 @@ class MapResults(Iterator[Any]):
         self._lookahead.disable()
         concurrent.futures.wait([f for f in self._futures if isinstance(f, Call) and f.is_recalled])
         self._resubmit(len(self._futures))
+        # A chunk may leave calls to be submitted, which will not be possible later.
+        with contextlib.suppress(Exception):  # the reader meets it again
+            while any(hasattr(future, "items") for future in self._futures):
+                self._chunk_size = 0
+                self._receive_first()
+        self._chunk_size = 0
         if self._total is not None or not self._is_started:
             while self._submit_next():
                 pass
@@ -85,7 +107,10 @@ class MapResults(Iterator[Any]):
         if self._items is None:
             return False
         try:
-            self._futures.append(self._submit(next(self._items)))
+            if self._chunk_size > 1:
+                self._submit_chunk(self._items)
+            else:
+                self._futures.append(self._submit(next(self._items)))
             return True
         except StopIteration:
             self._items = None
@@ -95,33 +120,81 @@ class MapResults(Iterator[Any]):
             failed.set_exception(error)
         return False
 
+    def _submit_chunk(self, source: Iterator[tuple[Any, ...]]) -> None:
+        """Raises StopIteration or an item's error, after it has submitted the earlier items.
+
+        In a chunk, an item is a tuple of scalars or else the payload that a single call would have.
+        """
+        items: list[Any] = []
+        try:
+            for _ in range(self._chunk_size):
+                args = next(source)
+                is_one_scalar = len(args) == 1 and type(args[0]) in frames.SCALARS  # several times faster
+                if is_one_scalar or frames.SCALARS.issuperset(map(type, args)):
+                    items.append(args)
+                    continue
+                items.append(arrays.dump_arguments((args, {})))
+                if len(items[-1]) > frames.READ_SIZE:
+                    break
+        finally:
+            if items:
+                self._futures.append(chunk := self._pending.submit(self.chunked_function, pickle.dumps(items)))
+                chunk.items = items
+
     def __next__(self) -> Any:
         try:
-            if not self._is_started:
-                self._is_started = True
-                self._unread.discard(self)
-            result = self._await_first()
+            while not self._received:
+                self._receive_first()
+            result = self._received.popleft()
+            if type(result) is tuple:
+                kind, result = result
+                if kind == frames.ERROR:
+                    raise errors.decode(result)
+                if kind == frames.RESULT:
+                    result = serialize.load(result, "the result")
         except BaseException:
             self.close()
             raise
-        self._lookahead.note_read(getattr(self._futures.popleft(), "result_bytes", 0))
         if self._progress_bar is not None:
             self._progress_bar.update()
         return result
 
-    def _await_first(self) -> Any:
-        while True:
-            self.submit_ahead()
-            if not self._futures:
-                raise StopIteration
+    def _receive_first(self) -> None:
+        """Moves the first future's results to `_received`, unless that call or chunk must run again."""
+        self._is_started = True
+        self._unread.discard(self)
+        self.submit_ahead()
+        if not self._futures:
+            raise StopIteration
+        first, timeout = self._futures[0], self._deadline and self._deadline - time.monotonic()
+        if hasattr(first, "items"):
+            results = [] if first.exception(timeout) else first.result()
+            rest = list(map(self._submit_singly, first.items[len(results) :]))
+            self._received.extend(results)
+            self._futures.popleft()
+            self._futures.extendleft(reversed(rest))
+        else:
             try:
-                return self._futures[0].result(self._deadline and self._deadline - time.monotonic())
+                self._received.append((None, first.result(timeout)))  # it has been unpickled already
             except RecalledError:
                 self._lookahead.has_recalled = True
+                return
+            self._lookahead.note_read(getattr(self._futures.popleft(), "result_bytes", 0))
+        if self.chunked_function and self._received:
+            self._recent_seconds *= 1 - len(self._received) / self._pending.limit
+            self._recent_seconds += first.run_seconds
+            workers = self._pending.backend.count_workers()
+            is_quick = self._recent_seconds < workers * frames.CHUNK_S  # a chunk would take half of CHUNK_S
+            self._chunk_size = self._lookahead.window // (2 * workers) if is_quick else 0
+
+    def _submit_singly(self, item: Any) -> Call:
+        arguments = pickle.dumps((item, {})) if type(item) is tuple else item
+        return self._pending.submit(self.chunked_function, arguments, None, self._lookahead)
 
     def close(self) -> None:
         self._items = None
         self._unread.discard(self)
+        self._received.clear()
         while self._futures:
             self._futures.popleft().cancel()
         if self._progress_bar is not None:

@@ -1,5 +1,6 @@
 tool_python += {'contexts': files(
   '__init__.py',
+  'arrays.py',
   'backend.py',
   'calls.py',
   'context.py',

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import copyreg
-import ctypes
 import dis
 import functools
 import io
@@ -16,9 +15,10 @@ import pickle
 import sys
 import types
 from collections import ChainMap
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
+from reitos.analysis.names import codes
 from reitos.contexts import frames
 from reitos.contexts.errors import SerializationError, summarize
 
@@ -31,7 +31,7 @@ PROTOCOL = 5
 IMMUTABLE = {type(None), bool, int, float, complex, str, bytes, types.ModuleType}
 FUNCTIONS_CACHED = 32
 SLACK_BYTES_MAX = 1 << 12  # of a tensor's storage outside the tensor
-LARGE_PICKLE_BYTES = 1 << 16
+LARGE_ARRAY_BYTES = 2 << 20  # with PENDING_BYTES_MAX, it bounds the open files of arrays.py
 READS, WRITES = ("LOAD_GLOBAL", "LOAD_NAME"), ("STORE_GLOBAL",)
 MISSING = object()
 MEMOIZED = type(functools.cache(abs))
@@ -80,18 +80,11 @@ def load_code(data: bytes, lines: dict[int, str]) -> types.CodeType:
     return code
 
 
-def _source_lines(code: types.CodeType) -> dict[int, str]:
-    lines = {n: linecache.getline(code.co_filename, n) for _, _, n in code.co_lines() if n}
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            lines.update(_source_lines(constant))
-    return lines
-
-
 @functools.lru_cache(1024)
 def _reduce_code(code: types.CodeType, filename: str) -> tuple[Any, ...]:
     """`filename` is part of the key because code objects compare equal without it."""
-    return load_code, (marshal.dumps(code), _source_lines(code))
+    lines = {n: linecache.getline(filename, n) for inner in codes(code) for _, _, n in inner.co_lines() if n}
+    return load_code, (marshal.dumps(code), lines)
 
 
 def memoize(function: Callable[..., Any], parameters: dict[str, Any]) -> Callable[..., Any]:
@@ -101,8 +94,7 @@ def memoize(function: Callable[..., Any], parameters: dict[str, Any]) -> Callabl
 @functools.lru_cache(1024)
 def _all_names(code: types.CodeType) -> frozenset[str]:
     """The globals and attributes that the code uses, with those of its comprehensions and inner functions."""
-    nested = (_all_names(constant) for constant in code.co_consts if isinstance(constant, types.CodeType))
-    return frozenset(code.co_names).union(*nested)
+    return frozenset(name for inner in codes(code) for name in inner.co_names)
 
 
 def _find_submodules(function: types.FunctionType) -> list[types.ModuleType]:
@@ -173,37 +165,45 @@ def _copy_views(base: Any, tensor: type) -> Any:
     return type(base.__name__, (base,), {"dispatch_table": ChainMap({tensor: _reduce_tensor}, inherited)})
 
 
-def _run_pickler(kind: Any, value: object, tensor: type | None) -> bytes:
-    (_copy_views(kind, tensor) if tensor else kind)(file := io.BytesIO(), PROTOCOL).dump(value)
+class LargeArrays(list[memoryview]):
+    """Takes the contents of large NumPy arrays out of a pickle, without copying them."""
+
+    def __call__(self, buffer: pickle.PickleBuffer) -> bool:
+        """Returns whether the buffer stays in the pickle."""
+        view = buffer.raw()
+        if view.nbytes < LARGE_ARRAY_BYTES or type(view.obj).__module__ != "numpy":
+            return True
+        self.append(view)
+        return False
+
+
+def _run_pickler(kind: Any, value: object, tensor: type | None, arrays: LargeArrays | None) -> bytes:
+    pickler = _copy_views(kind, tensor) if tensor else kind
+    pickler(file := io.BytesIO(), PROTOCOL, buffer_callback=arrays).dump(value)
     return file.getvalue()
 
 
-_memmem = ctypes.CFUNCTYPE(ctypes.c_void_p, *(ctypes.c_char_p, ctypes.c_size_t) * 2)(
-    ("memmem", ctypes.CDLL(None))
-)
-
-
-def _mentions_main(data: bytes) -> bool:
-    """On the contents of arrays, memmem() is several times faster than find(), and it releases the GIL."""
-    name = b"__main__"
-    if len(data) < LARGE_PICKLE_BYTES:
-        return data.find(name) >= 0
-    return _memmem(data, len(data), name, len(name)) is not None
-
-
-def dump(value: object, what: str, is_reply: bool = False, copies_views: bool = False) -> bytes:
+def dump(
+    value: object, what: str, is_reply: bool = False, copies_views: bool = False,
+    arrays: LargeArrays | None = None
+) -> bytes:
     """Raises SerializationError, whose message starts with `what`.
 
     With `copies_views`, a small view of a tensor is sent as a tensor of its own, as NumPy's views always are.
     """
     tensor = getattr(sys.modules.get("torch"), "Tensor", None) if copies_views else None
     try:  # several times faster than cloudpickle
-        data = _run_pickler(pickle.Pickler, value, tensor) if tensor else pickle.dumps(value, PROTOCOL)
+        if tensor:
+            data = _run_pickler(pickle.Pickler, value, tensor, arrays)
+        else:
+            data = pickle.dumps(value, PROTOCOL, buffer_callback=arrays)
     except Exception:
         data = None
-    if data is None or _mentions_main(data):
+    if data is None or b"__main__" in data:
+        if arrays:
+            arrays.clear()
         try:
-            data = _run_pickler(ReplyPickler if is_reply else Pickler, value, tensor)
+            data = _run_pickler(ReplyPickler if is_reply else Pickler, value, tensor, arrays)
         except Exception as error:  # reducers can raise anything
             raise SerializationError(f"{what} cannot be pickled: {error}") from error
     if len(data) > frames.PAYLOAD_MAX:
@@ -214,9 +214,9 @@ def dump(value: object, what: str, is_reply: bool = False, copies_views: bool = 
     return data
 
 
-def load(data: bytes, what: str) -> Any:
+def load(data: bytes, what: str, arrays: Iterable[Any] = ()) -> Any:
     try:
-        return pickle.loads(data)
+        return pickle.loads(data, buffers=arrays)
     except Exception as error:
         raise SerializationError(f"{what} cannot be unpickled: {summarize(error)}") from error
 
@@ -231,10 +231,7 @@ def dump_function(function: object, is_raw: bool = False) -> bytes:
 
 @functools.lru_cache(1024)
 def _global_names(code: types.CodeType, opcodes: tuple[str, ...] = READS) -> tuple[str, ...]:
-    names = [i.argval for i in dis.get_instructions(code) if i.opname in opcodes]
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            names += _global_names(constant, opcodes)
+    names = [i.argval for inner in codes(code) for i in dis.get_instructions(inner) if i.opname in opcodes]
     return tuple(dict.fromkeys(names))
 
 

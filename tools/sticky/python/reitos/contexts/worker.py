@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import functools
 import mmap
 import os
+import pickle
 import select
 import signal
 import socket
@@ -15,11 +17,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from reitos.contexts import errors, frames, gpu, output, serialize
+from reitos.contexts import arrays, errors, frames, gpu, output, serialize
 from reitos.tasks import worker_reads
 
 CHANNEL_FD, RECALL_FD = 3, 4
 PR_SET_PDEATHSIG = 1
+
+_dump_result = functools.partial(serialize.dump, what="the result", is_reply=True, copies_views=True)
 
 
 def encode_exception(error: BaseException) -> bytes:
@@ -50,6 +54,8 @@ class Worker:
         self._main_names: dict[int, dict[str, Any]] = {}  # each function has its own copies of them
         self._last_slot: int | None = None
         self._pausing = False  # calls are discarded until the dispatcher confirms it
+        # A call's fork must not run the rest of the chunk, and getpid() costs more than a quick call.
+        os.register_at_fork(after_in_child=lambda: setattr(self, "_deadline", 0))
 
     def serve(self) -> None:
         """Returns when the worker should exit."""
@@ -114,7 +120,7 @@ class Worker:
 
     def _build_state(self, payload: bytes) -> bool:
         started = time.perf_counter_ns()
-        configuration, setup = frames.split_setup(payload)
+        configuration, setup = pickle.loads(payload)
         self._output = output.Forwarding(configuration, self._send_output)
         self._output.prepare(setup)
         try:
@@ -137,16 +143,50 @@ class Worker:
             function, is_raw = self._functions[slot]
             if is_raw:
                 reply = _as_bytes(function(self._state, payload))
+            elif type(request := serialize.load(payload, "the arguments")) is list:
+                reply = _dump_result(self._run_chunk(function, request))
+            elif type(request) is arrays.Parcel:
+                # Opened first: once the caller has given up on the call, the path may name another file.
+                with open(request.path, "r+b") as file:
+                    args, kwargs = request.unpack("the arguments")
+                    found = serialize.LargeArrays()
+                    data = _dump_result(function(self._state, *args, **kwargs), arrays=found)
+                    self._exit_if_forked()
+                    file.seek(sum(request.sizes))
+                    reply = arrays.pack(file, data, found)
             else:
-                args, kwargs = serialize.load(payload, "the arguments")
-                result = function(self._state, *args, **kwargs)
-                reply = serialize.dump(result, "the result", is_reply=True, copies_views=True)
+                reply = _dump_result(function(self._state, *request[0], **request[1]))
             kind = frames.RESULT
         except BaseException as error:
             kind, reply = frames.ERROR, encode_exception(error)
-        if os.getpid() != self._pid:  # the call forked, and the child returned from it
-            os._exit(0)
+        self._exit_if_forked()
         self._send(kind, number, time.perf_counter_ns() - started, reply)
+
+    def _run_chunk(self, function: Callable[..., Any], items: list[Any]) -> list[Any]:
+        """Returns a scalar, or a frame's type and payload, for each of the first calls.
+
+        It stops after a slow call or a large result, so that other workers can take the remaining calls.
+        """
+        self._deadline, results = time.monotonic() + frames.CHUNK_S, []
+        for item in items:
+            try:
+                args = item if type(item) is tuple else serialize.load(item, "the arguments")[0]
+                result = function(self._state, *args)
+                if type(result) not in frames.SCALARS:
+                    result = frames.RESULT, _dump_result(result)
+            except BaseException as error:
+                result = frames.ERROR, encode_exception(error)
+            results.append(result)
+            if time.monotonic() > self._deadline:
+                break
+            if type(result) is tuple and len(result[1]) > frames.READ_SIZE:
+                break
+        return results
+
+    def _exit_if_forked(self) -> None:
+        """Ends a child that a call has forked, and that has returned from the call."""
+        if os.getpid() != self._pid:
+            os._exit(0)
 
 
 def _as_bytes(result: Any) -> bytes:
