@@ -1,5 +1,6 @@
 """`reitos pack` and `reitos unpack`."""
 
+import gzip
 import hashlib
 import json
 import os
@@ -221,11 +222,50 @@ def test_printed_keys_of_known_formats_stay_out(cli):
     assert "cell 1 contains a secret (wandb-key)" in cli("pack", "n.ipynb", rc=1).err
 
 
+def test_keys_in_compressed_inputs_stay_out(cli):
+    text = b"padding " * 50 + b"hf_" + b"Synthetic0" * 4
+    (cli.work / "log.gz").write_bytes(gzip.compress(text))
+    (cli.work / "plain.gz").write_bytes(gzip.compress(b"no key"))
+    (cli.work / "cut.gz").write_bytes(gzip.compress(b"no key")[:-9])
+    with zipfile.ZipFile(cli.work / "sheet.xlsx", "w", zipfile.ZIP_DEFLATED) as sheet:
+        sheet.writestr("cells.xml", text)
+    names = "plain.gz", "cut.gz", "log.gz", "sheet.xlsx"
+    record(cli, [f"print(len(open({name!r}, 'rb').read()))" for name in names], {})
+    summary = json.loads(cli("pack", "n.ipynb", "--json").out)
+    assert set(summary["omitted"]) == {"log.gz", "sheet.xlsx", "cell 3", "cell 4"}
+
+
+def test_keys_in_compressed_outputs_stay_out(cli):
+    text = "'padding ' * 50 + 'hf_' + 'Synthetic0' * 4"
+    cells = [
+        "import gzip, zipfile",
+        "with gzip.open('plain.gz', 'wt') as plain: plain.write('no key')\ndel plain",
+        f"with gzip.open('log.bin', 'wt') as log: log.write({text})\ndel log",
+        f"with zipfile.ZipFile('a.xlsx', 'w', zipfile.ZIP_DEFLATED) as a: a.writestr('b', {text})\ndel a",
+    ]
+    record(cli, cells, {})
+    omitted = json.loads(cli("pack", "n.ipynb", "--json").out)["omitted"]
+    assert set(omitted) == {"cell 3", "cell 4"} and all("secret" in why for why in omitted.values())
+
+
 def test_data_with_a_keys_prefix_inside_a_word_is_packed(cli):
     files = {"proteins.txt": "MKTASIAKQRQISFVKSHFSRQLEERLG\nASIAKQRQISFVKSHFSRQLEERLG\n",
              "tasks.txt": "task-" + "0a" * 16, "image.txt": "iVBORw0KAIza" + "Qk9" * 20}
     record(cli, [f"print(open({name!r}).read())" for name in files], files)
     assert not json.loads(cli("pack", "n.ipynb", "--json").out)["omitted"]
+
+
+def test_data_that_hardly_shrinks_is_not_deflated(cli):
+    cells = ["import numpy as np", "noise = np.random.default_rng(0).random(1 << 18)",
+             "text = open('words.txt').read()"]
+    record(cli, cells, {"words.txt": "some words " * 100_000})
+    cli("pack", "n.ipynb", "-o", "mixed.ipynb")
+    with zipfile.ZipFile(cli.work / "mixed.reitos") as archive:
+        stored = [entry for entry in archive.infolist() if entry.compress_type == zipfile.ZIP_STORED]
+        assert 0.9 < sum(entry.file_size for entry in stored) / (8 << 18) < 1.1
+        assert archive.getinfo("files/words.txt").compress_size < 50_000
+    cli("unpack", "mixed.ipynb", "--trust")
+    assert "Reused 3 of 3 cells" in cli("repeat", "mixed/n.ipynb").err
 
 
 def test_hash_seed_travels_with_the_checkpoints(author, cli):

@@ -16,6 +16,7 @@ from edit_pairs import PAIRS
 from loop_pairs import CONTINUING, RUN_FOLDERS, STARTING_OVER, in_library_folder, random_loops
 from random_pairs import random_pair
 from variations import quick_and_extended
+from waiting import DEADLINE
 
 RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 50))
 
@@ -231,3 +232,23 @@ def test_a_tagged_cell_that_does_not_draw_leaves_the_stream(run_unseeded):
     cells = ["import os, numpy as np", NUMPY, "pass  # volatile", f"os.getpid()\na = {NUMPY}", "print(a)"]
     run_unseeded(cells)
     assert run_unseeded(cells)["ran"] == [2, 3]
+
+
+REPEATED_IMPORTS = """
+import importlib, numpy
+from reitos.repeat.library_use import LibraryUse
+
+use = LibraryUse()
+for cell in range(2):
+    for importer in "first", "second":
+        exec("import numpy", {"__name__": importer})
+    assert use.take_imported() == {"numpy"}
+for importer in "third", "fourth":
+    exec("load('numpy')", {"__name__": importer, "load": importlib.import_module})
+assert use.find_callers("numpy") == {"numpy", "first", "second", "third", "fourth"}
+"""
+
+
+def test_a_repeated_import_counts_for_each_cell_and_importer():
+    environment = {**os.environ, "PYTHONPATH": str(BUILD / "python")}
+    subprocess.run([PYTHON, "-c", REPEATED_IMPORTS], env=environment, check=True, timeout=DEADLINE)

@@ -1,8 +1,10 @@
 """`reitos repeat` with real kernels."""
 
+import base64
 import hashlib
 import http.server
 import json
+import os
 import shutil
 import signal
 import socket
@@ -112,6 +114,23 @@ def test_environment_and_packages_are_inputs(cli):
         cli.env = original
     (site / "demo-1.0.dist-info").rename(site / "demo-1.1.dist-info")
     assert plan(cli)[1:4] == [("reuse", ""), *[("run", "package demo changed")] * 2]
+
+
+def test_edit_inside_an_installed_package_is_an_input(cli):
+    site = cli.home / "site-packages"
+    (site / "demo-1.0.dist-info").mkdir(parents=True)
+    module, record = site / "demo.py", site / "demo-1.0.dist-info/RECORD"
+    module.write_text("RATE = 1")
+    installed = base64.urlsafe_b64encode(hashlib.sha256(b"RATE = 1").digest()).decode().rstrip("=")
+    record.write_text(f"demo.py,sha256={installed},8\n")
+    cli.env["PYTHONPATH"] = str(site)
+    write(cli, "1 + 1", "import demo", "print(demo.RATE)")
+    repeat(cli)
+    os.utime(record, (1, 1))  # as in a copied environment
+    assert plan(cli) == [("reuse", "")] * 3
+    module.write_text("RATE = 22")
+    done = repeat(cli)
+    assert done.ran == [1, 2] and done.texts[2].strip() == "22"
 
 
 def test_secrets_are_not_cached(cli):

@@ -1,6 +1,8 @@
 """The task cache under `reitos repeat`, with real executors and a real Dask LocalCluster."""
 
+import base64
 import contextlib
+import hashlib
 import os
 import re
 import signal
@@ -219,6 +221,36 @@ with TaskCache("cache") as cache, ProcessPoolExecutor(1) as pool:
     for entry in tmp_path.glob("cache/tasks/*/*"):
         entry.write_bytes(entry.read_bytes()[:-3])
     assert run(5, 1, 4) == "0.2 1.0 0.25 0"
+
+
+def test_edit_inside_an_installed_package_is_an_input(tmp_path):
+    site = tmp_path / "site-packages"
+    (site / "demo-1.0.dist-info").mkdir(parents=True)
+    module, record = site / "demo.py", site / "demo-1.0.dist-info/RECORD"
+    module.write_text("RATE = 1")
+    installed = base64.urlsafe_b64encode(hashlib.sha256(b"RATE = 1").digest()).decode().rstrip("=")
+    record.write_text(f"demo.py,sha256={installed},8\n")
+    os.utime(record, (1, 1))
+    script = """
+import pickle
+from reitos.tasks import TaskCache
+from reitos.tasks.map_cache import MapCache
+def rate():
+    import demo
+    return demo.RATE
+with TaskCache("cache") as cache:
+    entry = MapCache(cache, rate, [], None).find(())
+    mapped, called = entry.reuse(), cache.wrap(rate, [])()
+    mapped = mapped.result() if mapped else entry.store(rate(), pickle.dumps(rate()))
+    print(mapped, called, cache.outcomes()["reused"])"""
+
+    def run():
+        env = {"PYTHONPATH": f"{BUILD / 'python'}:{site}"}
+        return subprocess.check_output([PYTHON, "-c", script], cwd=tmp_path, text=True, env=env).strip()
+
+    assert [run(), run()] == ["1 1 0", "1 1 2"]
+    module.write_text("RATE = 22")
+    assert [run(), run()] == ["22 22 0", "22 22 2"]
 
 
 def test_script_in_a_deleted_working_folder(tmp_path):

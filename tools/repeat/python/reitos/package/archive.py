@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
 import os
 import re
 import zipfile
+import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import IO, Any
@@ -17,6 +19,7 @@ MANIFEST = "manifest.json"
 JSON_BYTES_MAX = 128 << 20
 NOTEBOOK_BYTES_MAX = 1 << 30
 BLOCK_BYTES = 1 << 20
+SAMPLE_BYTES = 8192
 MEMBER_NAME = re.compile(
     r"files/.+|info/[\w.-]+|cache/(?:(?:objects|records|tasks)/.+|(?:hints|last-run)\.json)"
 )
@@ -85,6 +88,15 @@ def check_format(version: Any) -> None:
         )
 
 
+def _is_compressible(block: bytes) -> bool:
+    """Returns whether a sample from the middle shrinks by a tenth.
+
+    Deflating weights or measurements saves a few percent, and takes longer than everything else in a package.
+    """
+    sample = block[len(block) // 2 :][:SAMPLE_BYTES]
+    return len(zlib.compress(sample, 1)) < 0.9 * SAMPLE_BYTES
+
+
 class Writer:
     """Adds members to an open ZIP file and collects their manifest entries."""
 
@@ -95,8 +107,12 @@ class Writer:
     def add(self, name: str, blocks: Iterable[bytes], executable: bool = False) -> None:
         assert MEMBER_NAME.fullmatch(name) and is_inside(name) and name not in self.members, name
         digest, size = hashlib.sha256(), 0
-        with self.archive.open(name, "w", force_zip64=True) as member:
-            for block in blocks:
+        blocks = iter(blocks)
+        first = next(blocks, b"")
+        # A ZipInfo is stored as it is, while a name gets the archive's compression.
+        entry = name if _is_compressible(first) else zipfile.ZipInfo(name)
+        with self.archive.open(entry, "w", force_zip64=True) as member:
+            for block in itertools.chain([first], blocks):
                 digest.update(block)
                 size += member.write(block)
         self.members[name] = {"size": size, "sha256": digest.hexdigest(), "executable": executable}

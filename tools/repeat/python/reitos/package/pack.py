@@ -13,7 +13,7 @@ from pathlib import Path
 from reitos.package import archive
 from reitos.package.archive import Json, PackageError, digest_of, encode_json, file_blocks
 from reitos.package.layout import Layout
-from reitos.package.secret_scan import SecretScanner
+from reitos.package.secret_scan import COMPRESSORS, SecretScanner
 from reitos.audit.cache import FORMAT, Cache, DamagedObject, list_results, read_hash_seed
 from reitos.audit.host import DIRECTORY, UNLISTED
 from reitos.repeat.planner import compute_code_keys
@@ -150,7 +150,7 @@ class Packer:
                 continue
             if size > budget:
                 self.omitted[name] = f"its {size} bytes exceed what is left of --max-inputs"
-            elif finding := self.secrets.get(f"file:{name}") or self.scanner.scan(file_blocks(path)):
+            elif finding := self.secrets.get(f"file:{name}") or self.scanner.scan_file(path):
                 self.omitted[name], self.secrets[f"file:{name}"] = f"contains a secret ({finding})", finding
             else:
                 budget -= size
@@ -187,8 +187,18 @@ class Packer:
             self.find_secret_input(record["inputs"])
             or next(iter(names), None)
             or self.scanner.scan([encode_json(record)])
-            or self.scanner.scan(self.cache.get(name) for pieces in list_results(record) for name in pieces)
+            or next(filter(None, map(self.scan_result, list_results(record))), None)
         )
+
+    def scan_result(self, pieces: list[str]) -> str | None:
+        """Returns a secret in one stored result. A compressed one is put together on disk, to be expanded."""
+        blocks = map(self.cache.get, pieces)
+        if self.cache.join(pieces[:1])[:2] not in (*COMPRESSORS, b"PK"):
+            return self.scanner.scan(blocks)
+        with tempfile.NamedTemporaryFile(dir=self.cache.folder / "local", suffix=".tmp") as file:
+            file.writelines(blocks)
+            file.flush()
+            return self.scanner.scan_file(Path(file.name))
 
     def add_checkpoints(self, writer: archive.Writer) -> None:
         for number, record in self.records.items():

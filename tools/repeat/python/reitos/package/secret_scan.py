@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import re
-from collections.abc import Collection, Iterable
+import zipfile
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
+from reitos.package.archive import file_blocks, read_blocks
 from reitos.wording.catalogue import KEY_FORMATS
 
 VALUE_BYTES_MIN = 8  # shorter values occur by chance
 OVERLAP_BYTES = 4096
 FILE_BYTES_MAX = 1 << 20
+# The modules, by a file's first two bytes. Python may be built without one.
+COMPRESSORS = {b"\x1f\x8b": "gzip", b"BZ": "bz2", b"\xfd7": "lzma"}
 _SUFFIX = r"(?:password|passwd|passphrase|secret|(?:api|access|secret|private)_?key)"
 ENVIRONMENT_NAME = re.compile(
     rf"(?:\w*{_SUFFIX}|(?:\w*_)?(?:token|credentials)|\w+_(?:key|pass|pwd|pat))", re.I
@@ -38,6 +43,19 @@ def _compile_format(pattern: str) -> re.Pattern[bytes]:
 
 
 FORMATS = [(name, _compile_format(pattern)) for name, pattern in KEY_FORMATS]
+
+
+def _expanded_blocks(path: Path) -> Iterator[bytes]:
+    """Yields the contents of a compressed file, or those of an archive's deflated members."""
+    if module := COMPRESSORS.get(next(file_blocks(path), b"")[:2]):
+        with importlib.import_module(module).open(path) as file:
+            yield from read_blocks(file)
+    elif zipfile.is_zipfile(path):  # also .npz and .xlsx
+        with zipfile.ZipFile(path) as archive:
+            for member in archive.infolist():
+                if member.compress_type != zipfile.ZIP_STORED:
+                    with archive.open(member) as file:
+                        yield from read_blocks(file)
 
 
 class SecretScanner:
@@ -98,6 +116,15 @@ class SecretScanner:
                 if name not in self.allowed and pattern.search(data):
                     return name
         return None
+
+    def scan_file(self, path: Path) -> str | None:
+        """Also searches inside a compressed file, as far as it can be read."""
+        if finding := self.scan(file_blocks(path)):
+            return finding
+        try:
+            return self.scan(_expanded_blocks(path))
+        except Exception:  # noqa: BLE001 - each format has its own errors for a damaged or encrypted file
+            return None
 
     def scan_source(self, source: str) -> str | None:
         for name, _ in ASSIGNED_LITERAL.findall(source) + re.findall(r"%env +(\w+)[= ]([^\s{$]{8,})", source):

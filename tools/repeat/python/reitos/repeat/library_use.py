@@ -31,9 +31,16 @@ class LibraryUse:
     def __init__(self) -> None:
         self._imports: dict[str, set[str]] = {}
         self._recent: set[str] = set()
+        self._noted: set[object] = set()  # a module and its importer, since take_imported()
 
         def get_flag(spec: ModuleSpec) -> bool:
-            self._note_import(package_of(spec.name), sys._getframe().f_back)
+            # PyTorch repeats about ten imports in each training step, so those must be cheap.
+            frame = sys._getframe().f_back
+            importer = frame and str(get_globals(frame).get("__name__"))
+            if (spec.name, importer) not in self._noted:
+                if package_of(importer) not in IMPORT_SYSTEM:  # which acts for a different caller each time
+                    self._noted.add((spec.name, importer))
+                self._note_import(package_of(spec.name), frame)
             return bool(vars(spec).get("_initializing"))
 
         def set_flag(spec: ModuleSpec, value: bool) -> None:
@@ -54,6 +61,7 @@ class LibraryUse:
     def take_imported(self) -> set[str]:
         """The packages that any code has imported since the last call."""
         recent, self._recent = self._recent, set()
+        self._noted.clear()
         return recent
 
     def find_callable(self, packages: Iterable[str], excluded: set[str]) -> set[str]:
