@@ -4,7 +4,7 @@ set -u
 cd "$(dirname "$0")/../.."
 . scripts/toolchain.sh
 failed=
-for gate in format.sh layers.py banned.py imports.py timeouts.py size.py budgets.py weights.py docs.py config_docs.py messages.py plots.py reference_docs.py version.py python.sh; do
+for gate in format.sh layers.py banned.py imports.py timeouts.py size.py budgets.py weights.py docs.py manual.py config_docs.py messages.py plots.py reference_docs.py version.py python.sh; do
     case $gate in
     *.py) "$base_python" "scripts/lint/$gate" ;;
     *) "scripts/lint/$gate" ;;

@@ -11,6 +11,7 @@ from pathlib import Path
 SOURCE = Path("python/reitos/__init__.py")
 # Each pattern matches the version alone.
 COPIES = {
+    Path("CITATION.cff"): r"(?<=^version: ).*",
     Path("docs/reference/openapi.yaml"): r"(?<=^  version: ).*",
     Path("web/labextension/package.json"): r'(?<=^  "version": ")[^"]*',
 }

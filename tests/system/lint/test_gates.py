@@ -28,6 +28,7 @@ def tree(tmp_path):
     write(tmp_path, "docs/reference/openapi.yaml", "info:\n  version: 1.0\n")
     write(tmp_path, "web/labextension/package.json", '{\n  "version": "1.0"\n}\n')
     write(tmp_path, "CHANGELOG.md", "## 1.0\n")
+    write(tmp_path, "CITATION.cff", "version: 1.0\n")
     write(tmp_path, ".gitignore", "/build\n")
     write(tmp_path, "tests/clean.py", "print(1)\n")
     subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
@@ -103,6 +104,9 @@ PLANTED = [
     ("docs.py", "docs/x.md", "[gone](gone.md)\n", "leads nowhere"),
     ("docs.py", "docs/z.md", "`test_a.py::test_b` shows it\n", "no test test_a.py::test_b"),
     ("docs.py", "docs/y.md", "see {tree}/x\n", "private folder"),
+    ("manual.py", "docs/long.md", "word " * 80_001, "and may have 80,000"),
+    ("manual.py", "README.md", "word " * 801, "it has 801 words"),
+    ("manual.py", "tests/named.py", "# See docs/gone.md.\n", "no page docs/gone.md"),
     ("plots.py", "docs/reference/benchmarks/tools.md",
      "| Failure | Median |\n|---|---|\n| Crash | 2 s |\n\n![Time](../../images/bench-recovery.svg)\n",
      "differs from its table"),
