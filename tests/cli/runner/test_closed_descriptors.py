@@ -94,3 +94,19 @@ def test_native_code_ends_the_protection_with_one_line(cli):
     assert "runs on without savepoints" in done.err
     assert not (cli.work / "train.resume").exists()
     assert_untouched(cli)
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_a_descriptor_that_goes_while_it_is_readable(cli, is_reused):
+    """A copy keeps the socket in the selector, as in the moment between the selector's answer and the read."""
+    disturb = (
+        "from reitos.kernel import current; loop = current.keeper.host.timer._loop; fd = loop._ssock.fileno(); "
+        "copy = os.dup(fd); libc = ctypes.CDLL(None); "
+        + ("libc.dup2(os.open('/dev/null', os.O_RDONLY), fd); " if is_reused else "libc.close(fd); ")
+        + "loop._csock.send(b'0'); list(iter(lambda: len(sys._current_frames()), 1))"
+    )
+    write_script(cli, "pass", disturb, "pass")
+    done = cli(*RUN)
+    assert done.out == "15\n"
+    assert done.err.count("\n") == 1, done.err
+    assert "runs on without savepoints" in done.err

@@ -9,6 +9,8 @@ from __future__ import annotations
 import _thread
 import ast
 import asyncio
+import contextlib
+import errno
 import inspect
 import signal
 from collections.abc import Callable
@@ -23,6 +25,9 @@ from reitos.state.common.notices import Notice
 class OwnLoop(asyncio.SelectorEventLoop):
     """finalizers.py tells our objects from those of libraries by their class."""
 
+    def __del__(self) -> None:
+        """Closes nothing. The loop stops only if its descriptors are gone, or have become the script's."""
+
 
 class TimerThread:
     """A Timer with a thread of its own, which the threading module does not list.
@@ -33,6 +38,7 @@ class TimerThread:
     def __init__(self, on_closed: Callable[[], None] = lambda: None) -> None:
         self._on_closed = on_closed
         self._loop = OwnLoop()
+        self._loop.set_exception_handler(self._on_error)
         self._tasks: list[asyncio.Task[None]] = []
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are the script's
         try:
@@ -42,10 +48,17 @@ class TimerThread:
 
     def _run(self) -> None:
         """Runs the loop. state/idling/activity.py recognizes our threads by their outermost function."""
-        try:
+        with contextlib.suppress(OSError):  # the selector's descriptor has been closed
             self._loop.run_forever()
-        except OSError:  # of the selector; the loop handles those of callbacks
-            self._on_closed()
+        self._on_closed()
+
+    @staticmethod
+    def _on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Stops the loop if a descriptor was closed, or reused, after the selector had found it readable."""
+        if getattr(context.get("exception"), "errno", None) in (errno.EBADF, errno.ENOTSOCK):
+            loop.stop()
+        else:
+            loop.default_exception_handler(context)
 
     def call_soon(self, function: Callable[..., object], *args: object) -> None:
         def call() -> None:
