@@ -1,6 +1,7 @@
 #!/bin/sh
 # `make bench` runs every benchmark but the long ones; `scripts/bench.sh NAME [ARGUMENT...]` runs one.
-# See docs/reference/benchmarks.md.
+# Results are printed, and most are written to build/bench*. docs/reference/measurements.md has a selection, which
+# is copied by hand, except between its markers (tests/system/bench/page.py). --no-docs leaves that page alone.
 set -eu
 cd "$(dirname "$0")/.."
 names="gpu_sharing gpu_reads gpu_class step_aside gpu_jobs worker_pods many_users broker_clients pool background_save everyday rehearsal witness rebuild lora large_collection small_tensors columns autosave ranks reclaim footprint reopened_tabs mirror bucket repeat repeat_dask repeat_workloads repeat_peers compare impact impact_ranking sticky tuning trial_schedulers serving run_scaling run_table state_scaling notebooks library_state responsiveness dashboard servers state les sim live cluster crowd"

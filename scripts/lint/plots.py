@@ -1,24 +1,25 @@
 #!/usr/bin/env python3
-"""Checks the plots in docs/reference/benchmarks against their tables, or with --write draws them.
+"""Checks the plots of a page against their tables, or with --write draws them.
 
-A plot is a line `![TITLE](../../images/bench-NAME.svg)` below a table. It has one bar for each row, from
-the column that COLUMNS names, whose cells must each hold a number.
+The page is docs/reference/measurements.md, unless another is named, such as a benchmark's report in build/.
+A plot is a line `![TITLE](FOLDER/bench-NAME.svg)` below a table, with a path relative to the page. It has one
+bar for each row, from the column that COLUMNS names, whose cells must each hold a number.
 """
 
+import argparse
 import re
 import sys
 from html import escape
 from pathlib import Path
 
-PAGES = Path("docs/reference/benchmarks")
+PAGE = Path("docs/reference/measurements.md")
 COLUMNS = {
-    "executors": "Calls per second",
-    "recovery": "Median",
-    "repeat": "Elapsed time",
+    "state": "Total overhead",
     "policies": "GPU-hours allocated per GPU-hour used",
     "kernel-start": "Median",
 }
-PLOT = re.compile(r"((?:^\|.*\n)+)\n!\[(.*)\]\(\.\./\.\./images/bench-([\w-]+)\.svg\)", re.MULTILINE)
+LINK = r"!\[(.*)\]\(([\w./]*bench-([\w-]+)\.svg)\)"
+PLOT = re.compile(rf"((?:^\|.*\n)+)\n{LINK}", re.MULTILINE)
 CHARACTER, ROW, LONGEST_BAR, MARGIN, TOP = 7, 26, 340, 12, 40  # pixels
 
 
@@ -52,13 +53,17 @@ def draw(title: str, bars: list[tuple[str, str, float]]) -> str:
 
 
 def main() -> int:
-    page, problems = "\n".join(path.read_text() for path in sorted(PAGES.glob("*.md"))), []
-    plots = PLOT.findall(page)
-    if len(plots) != page.count("/images/bench-"):
-        problems.append(f"{PAGES}: a plot does not follow a table")
-    for table, title, name in plots:
-        path, wanted = Path(f"docs/images/bench-{name}.svg"), draw(title, read_bars(table, COLUMNS[name]))
-        if "--write" in sys.argv:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--write", action="store_true")
+    parser.add_argument("page", nargs="?", type=Path, default=PAGE)
+    args = parser.parse_args()
+    text = args.page.read_text() if args.page.exists() else ""
+    plots, problems = PLOT.findall(text), []
+    if len(plots) != len(re.findall(LINK, text)):
+        problems.append(f"{args.page}: a plot does not follow a table")
+    for table, title, link, name in plots:
+        path, wanted = args.page.parent / link, draw(title, read_bars(table, COLUMNS[name]))
+        if args.write:
             path.write_text(wanted)
         elif not path.exists() or path.read_text() != wanted:
             problems.append(f"{path}: differs from its table; run scripts/lint/plots.py --write")

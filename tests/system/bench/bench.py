@@ -1,7 +1,7 @@
 """`make bench`: REITOS and a stock Jupyter server side by side, in one run on one machine.
 
 Correctness comes first: each server must give right answers before it is timed. Writes a table,
-build/bench.json, and the block between the markers in docs/reference/benchmarks.
+build/bench.json and build/bench-servers.md.
     bench.py [--quick] [--kernels N] [--no-docs]
 """
 import argparse
@@ -250,7 +250,7 @@ def resource_rows(r):
 
 def table(r):
     lines = []
-    for title, plot in (("Kernel start", ["![Median kernel start](../../images/bench-kernel-start.svg)", ""]),
+    for title, plot in (("Kernel start", ["![Median kernel start](bench-kernel-start.svg)", ""]),
                         ("Round trip", [])):
         lines += [f"| {title} | Median | p90 | Samples |", "|---|---|---|---|"]
         for label, s, digits in latency_rows(r):
@@ -281,7 +281,7 @@ def main():
     text = table(result)
     print(text)
     if not (args.no_docs or args.quick):
-        write_block("bench", text)
+        write_block("servers", text)
 
 
 if __name__ == "__main__":

@@ -4,8 +4,7 @@ while one node is killed and another one drained.
     scripts/bench.sh crowd [--seconds N] [--no-docs]
 
 The cells are real, and so are the kernels and their states; what runs in a cell is a sleep. All pages are
-at the first node, which stays. Writes build/bench-crowd.json and the block between the markers of
-docs/reference/benchmarks.md.
+at the first node, which stays. Writes build/bench-crowd.json and build/bench-crowd.md.
 """
 
 import argparse

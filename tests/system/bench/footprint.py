@@ -2,7 +2,7 @@
 
     scripts/bench.sh footprint [--seconds SECONDS]
 
-Both measure the same run. Figures are for docs/reference/benchmarks/server.md.
+Both measure the same run. Figures are for docs/reference/measurements.md.
 """
 import argparse
 import json

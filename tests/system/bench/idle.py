@@ -1,4 +1,4 @@
-"""What idle kernels cost, and how long they take to come back; figures for docs/reference/benchmarks.md.
+"""What idle kernels cost, and how long they take to come back; figures for docs/reference/measurements.md.
 
     build/venv-test/bin/python tests/system/bench/idle.py [KERNELS] [--mib MIB]
 

@@ -1,6 +1,6 @@
 """`scripts/bench.sh live`: ten minutes of work in the simulator, and in a daemon with simulated devices.
 
-Writes build/bench-live.json and the block between the markers in docs/reference/benchmarks."""
+Writes build/bench-live.json and build/bench-live.md."""
 
 import argparse
 import json

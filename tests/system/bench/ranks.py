@@ -1,6 +1,6 @@
 """How long a savepoint pauses a DDP job of three ranks, beside torch.distributed.checkpoint.async_save.
 
-Needs build/venv-ml and an idle host. Writes the block between the markers in docs/reference/benchmarks.
+Needs build/venv-ml and an idle host. Writes build/bench-ranks.md.
 """
 
 import argparse

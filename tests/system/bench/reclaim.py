@@ -1,4 +1,4 @@
-"""How much memory an idle kernel releases without exiting; figures for docs/reference/benchmarks.md.
+"""How much memory an idle kernel releases without exiting; figures for docs/reference/measurements.md.
 
     build/venv-test/bin/python tests/system/bench/reclaim.py [--mib MIB]
 

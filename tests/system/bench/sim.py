@@ -1,6 +1,6 @@
 """`scripts/bench.sh sim`: a month of interactive training under each scheduling policy, and how fast that goes.
 
-Writes build/bench-sim.json and the block between the markers in docs/reference/benchmarks. The trace
+Writes build/bench-sim.json, build/bench-sim.md and build/bench-sim_speed.md. The trace
 is not part of the repository; docs/guides/simulator.md says where it comes from."""
 
 import argparse
@@ -133,7 +133,7 @@ def month_summary(month):
               f"| {r['users']['jain']:.2f} "
               f"| {r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s |"
               for r in map(month.get, POLICIES)]
-    lines += ["", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)", "",
+    lines += ["", "![GPU-hours allocated per GPU-hour used](bench-policies.svg)", "",
               "| Policy and options | Mean wait | p95 | p99 | Slowdown of long cells | Preemptions "
               "| Through savepoints |", "|---" * 7 + "|"]
     for name in VARIANTS:

@@ -3,7 +3,7 @@
 One session of 14 cells under REITOS and under others that save after each cell, each in a real kernel that is
 given all cells at once. What a cell costs is the time until the next one begins, less what the same cell costs
 in the same kind of kernel that saves nothing. Then every kernel is killed and its state restored in another;
-who does not come back with equal names has no figures. docs/reference/benchmarks.md says more.
+who does not come back with equal names has no figures. docs/reference/measurements.md has some.
     state.py [--quick] [--rounds N] [--no-docs] [--no-peers] [--only session|sweeps|training|week]
 """
 import argparse
