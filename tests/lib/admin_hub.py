@@ -1,4 +1,4 @@
-"""The shared server of docs/administration/multi-user.md, for an operator's tasks. Needs root.
+"""The shared server of docs/administration/lab-server.md, for an operator's tasks. Needs root.
 
 JupyterHub 5, PAM, three Unix users and two simulated GPUs. opal administers; only ada is in the class.
 As a script, it serves tests/system/e2e/extended/dashboard-admin.test.mjs."""
@@ -45,7 +45,7 @@ class AdminHub:
         self.broker = own(Broker(under=self.accounts.as_root, simulated_devices=2, admin_group="operators",
                                  user_limit="gpu=2 gpu-hours=40/7d")).start()
         env = {"REITOS_BROKER": self.broker.socket, "REITOS_SPARES": "0", "REITOS_PRELOAD": "json"}
-        config = documented_config("multi-user.md") + f"c.Spawner.environment.update({env})\n"
+        config = documented_config("lab-server.md") + f"c.Spawner.environment.update({env})\n"
         self.hub = own(Hub(self.accounts.folder, config, self.accounts.as_root)).wait_ready()
         self.users = {name: User(self, name) for name in NAMES}
 

@@ -30,12 +30,14 @@ import os; os.chdir("{folder}")
 """
 
 
-def documented_config(page, python=VENV / "bin" / "python", paths=None):
+def documented_config(page, python=VENV / "bin" / "python", paths=None, heading=""):
     """The jupyterhub_config.py of a page in docs/administration, with the programs of this build.
 
-    `paths` maps the page's paths to ours, if they are not the usual two.
+    `paths` maps the page's paths to ours, if they are not the usual two. `heading` selects the first
+    configuration below that heading.
     """
-    text = re.search(r"```python\n(c\..*?)```", (REPO / "docs/administration" / page).read_text(), re.DOTALL)[1]
+    manual = (REPO / "docs/administration" / page).read_text()
+    text = re.search(r"```python\n(c\..*?)```", manual[manual.index(heading):], re.DOTALL)[1]
     usual = {"/usr/local/bin/reitosd": BUILD / "reitosd", "/opt/reitos-venv/bin/python": python}
     for name, path in (paths or usual).items():
         assert name in text

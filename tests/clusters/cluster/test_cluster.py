@@ -177,8 +177,8 @@ def test_all_processes_of_a_node_are_told_to_end(cluster, last):
 
 
 def behind_nginx(c, folder):
-    """Starts nginx as docs/administration/cluster.md has it. (process, URL)"""
-    text = (REPO / "docs/administration/cluster.md").read_text().partition("```nginx\n")[2].partition("```")[0]
+    """Starts nginx as docs/administration/clusters.md has it. (process, URL)"""
+    text = (REPO / "docs/administration/clusters.md").read_text().partition("```nginx\n")[2].partition("```")[0]
     port, nodes = free_port(), iter(c.nodes)
     text = re.sub(r"10\.0\.0\.\d:8888", lambda m: next(nodes).listen, text)
     text = text.replace("listen 443 ssl;", f"listen 127.0.0.1:{port};")

@@ -81,8 +81,8 @@ def work(url, token, origin, host=None, **kw):
 
 
 def recipe():
-    """(map, location /notebooks/, the locations of restarts) from docs/administration/remote-access.md."""
-    text = (REPO / "docs/administration/remote-access.md").read_text()
+    """(map, location /notebooks/, the locations of restarts) from docs/administration/operations.md."""
+    text = (REPO / "docs/administration/operations.md").read_text()
     block = re.search(r"```nginx\n(.*?)```", text, re.S).group(1)
     restart = re.search(r"`(error_page 502 [^`]*)`", text).group(1)
     at = block.index("location")

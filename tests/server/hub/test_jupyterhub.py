@@ -32,6 +32,10 @@ c.Spawner.environment = {{"LD_PRELOAD": lambda spawner: "{library}" if spawner.u
 """
 
 
+def minimal_config():
+    return documented_config("lab-server.md", heading="## Other JupyterHub settings")
+
+
 @pytest.fixture(scope="module")
 def folder():
     """pytest's own folders are too long for the sockets of a named server."""
@@ -42,7 +46,7 @@ def folder():
 @pytest.fixture(scope="module")
 def hub(folder):
     config = CONFIG.format(folder=folder, library=Clock(folder).env["LD_PRELOAD"])
-    with contextlib.closing(Hub(folder, documented_config("remote-access.md") + config)) as started:
+    with contextlib.closing(Hub(folder, minimal_config() + config)) as started:
         yield started.wait_ready()
 
 
@@ -144,7 +148,7 @@ def test_internal_ssl_is_refused(tmp_path):
 def test_the_idle_culler_spares_a_silent_cell_until_it_ends():
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hub-", dir="/tmp")))
-        config = documented_config("remote-access.md") + CONFIG.format(folder=folder, library="")
+        config = minimal_config() + CONFIG.format(folder=folder, library="")
         config += 'c.Spawner.environment["JUPYTERHUB_ACTIVITY_INTERVAL"] = "1"\n'
         hub = stack.enter_context(contextlib.closing(Hub(folder, config))).wait_ready()
         server = Server(start(hub)[1], hub.api("POST", "users/ada/tokens").json()["token"])

@@ -1,4 +1,4 @@
-"""The shared server of docs/administration/multi-user.md.
+"""The shared server of docs/administration/lab-server.md.
 
 Three Unix users, PAM, JupyterHub 5, a broker, and PyTorch on the CUDA doubles."""
 
@@ -62,14 +62,15 @@ class Host:
         self.cuda = CudaDouble(accounts.folder, memory_mib=128)
         (self.cuda.folder / "state").chmod(0o666)  # like /dev/nvidia0
         policy = accounts.folder / "reitos.ini"
+        manual = (REPO / "docs/administration/lab-server.md").read_text()
         policy.write_text(
-            re.search(r"(?s)```ini\n(.*?)```", (REPO / "docs/administration/multi-user.md").read_text())[1]
+            re.search(r"(?s)\n## Quotas\n.*?```ini\n(.*?)```", manual)[1]
             + "gpu-exclusive = on\n"  # the users' data would otherwise fit on the GPU together
         )
         env = {name: value for name, value in self.cuda.env.items() if value}
         self.broker = own(Broker(env=env, under=accounts.as_root, config=policy)).start()
         env |= {"REITOS_BROKER": self.broker.socket, "REITOS_SPARES": "0", "REITOS_PRELOAD": "torch"}
-        config = documented_config("multi-user.md", ML_PYTHON) + f"c.Spawner.environment.update({env})\n"
+        config = documented_config("lab-server.md", ML_PYTHON) + f"c.Spawner.environment.update({env})\n"
         hub = own(Hub(accounts.folder, config, accounts.as_root)).wait_ready()
         self.users = [User(hub, accounts, name) for name in NAMES]
         for user in self.users:

@@ -285,7 +285,7 @@ def check_conda_installation(prefix):
 @pytest.mark.extended
 def test_source_build_with_conda_libraries(tmp_path):
     """With the manual's list of packages, and without BLAKE3, which only apt provides."""
-    manual = (REPO / "docs/administration/packages.md").read_text()
+    manual = (REPO / "docs/administration/operations.md").read_text()
     packages = re.search(r"conda install -c conda-forge (gcc .*)", manual)[1].split()
     source, prefix, screen = copy_sources(tmp_path / "source"), tmp_path / "env", tmp_path / "screen"
     client = require_conda_client()
