@@ -124,7 +124,7 @@ def describe_kernels(host: dict[str, Any]) -> dict[str, str]:
     states = {}
     for tenant in host.get("tenants", []):
         if tenant["state"] != "resident":
-            states[tenant["kernel"]] = "is swapped out to host memory"
+            states[tenant["kernel"]] = "is on the host, to give way"
         elif tenant["running"]:
             states[tenant["kernel"]] = "runs on the GPU"
         else:

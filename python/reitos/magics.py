@@ -8,12 +8,12 @@
     %reitos why NAME               show the cell that last changed a variable
     %reitos stale [NOTEBOOK]       list the cells whose results are out of date; --rewind
                                    VERSION takes overwritten values from that version
-    %reitos checkout VERSION       restore a version into this kernel
+    %reitos checkout VERSION       go back to a version
     %reitos undo [--last-change]   return the variables to before the last cell; --last-change
                                    goes back to before the last cell that changed a variable
     %reitos restore VERSION NAME   restore one or more variables, and leave the others
     %reitos resume, %reitos fresh  in a reopened notebook, load its variables or start empty
-    %reitos continue [VERSION]     resume an interrupted cell at its last savepoint; --inexact
+    %reitos continue [VERSION]     continue an interrupted cell at its last savepoint; --inexact
                                    accepts objects that are not restored exactly; --dry-run
                                    [--json] shows what has changed since, --apply accepts that,
                                    and --as-saved leaves it out; --rerun N first runs the later
@@ -30,7 +30,7 @@
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
     %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
     %reitos verify [VERSION]       read a version and verify its checksums
-    %reitos recompute NAME...      list the cells that rebuild an unsaved variable, with their
+    %reitos recompute NAME...      list the cells that make an unsaved variable, with their
                                    run time; --yes runs them
     %reitos forget NAME|VERSION    erase a version, or a variable from all versions. The
                                    variable stays in this kernel but is no longer saved.
@@ -277,7 +277,7 @@ class Commands:
             return *where, "", "", "DAMAGED", "", v["damaged"]
         names = " ".join([*v.get("branches", ()), *v.get("tags", ())])
         status = "savepoint" if v["kind"] == "savepoint" else status_of(v)
-        status += ", coalesced" * v.get("coalesced", False)
+        status += ", saved together" * v.get("coalesced", False)
         when, summary = v["started"][:16], v["summary"]
         if details := v.get("autosave"):
             when = details.get("time", v["started"])[:19]
@@ -353,14 +353,14 @@ class Commands:
         had_version = bool(self.keeper.version or self.keeper.queue.waiting)
         try:
             missing, removed, notes = self.keeper.checkout.run(version, resumes=resumes)
-            print(f"Checked out version {version if ':' in version else self.keeper.version}.")
+            print(f"Went back to version {version if ':' in version else self.keeper.version}.")
         except Refusal as e:
             found = e.is_absence and other_histories.find_version(self.keeper.ask, version)
             if not found:
                 raise
             lineage, number = found
             missing, removed, notes = self.keeper.checkout.run(number, lineage=lineage)
-            print(f"Checked out version {number} of history {lineage[:other_histories.ID_SHOWN]}, which was "
+            print(f"Went back to version {number} of history {lineage[:other_histories.ID_SHOWN]}, which was "
                   "recorded for this path and is not attached to this file.")
         if version == "head" and had_version and (other := other_histories.find_other_run(self.keeper.ask)):
             print(f"  This kernel was there already. For the variables of its other run, as before a restart, "

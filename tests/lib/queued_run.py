@@ -14,7 +14,7 @@ from cuda_double import ML_PYTHON
 from daemon import BUILD, VENV, free_port
 from waiting import DEADLINE, scaled, wait_until
 
-ASIDE = "reitos: Saved and stepped aside so that others can run. The script continues automatically."
+ASIDE = "reitos: Saved and gave way so that others can run. The script continues automatically."
 ALL_CORES = "--need", f"cpu={len(os.sched_getaffinity(0))}"
 PREEMPTING = {"lend_policy": "las", "lend_long": 1, "lend_max_loss": 100, "shared": True}
 HEADER = '''

@@ -19,7 +19,7 @@ interface Props {
 
 function Residency({ state, running }: Tenant): JSX.Element {
   if (state === 'paused') return <Badge tone="warning">paused</Badge>;
-  if (state === 'swapped') return <Badge tone="neutral">swapped out</Badge>;
+  if (state === 'swapped') return <Badge tone="neutral">on the host</Badge>;
   return running ? <Badge tone="active">resident, running</Badge> : <Badge tone="good">resident, idle</Badge>;
 }
 
@@ -53,7 +53,7 @@ export function Tenants({ hosts, kernels, nameHolder }: Props): JSX.Element | nu
         ))}
       </Table>
       <p className="note">
-        <i>Resident</i> memory is on the GPU. When others need the space, it is <i>swapped out</i> to the host, and returns at its next use.
+        <i>Resident</i> memory is on the GPU. When others need the space, it gives way. It then waits <i>on the host</i>, and returns at its next use.
       </p>
     </Card>
   );

@@ -41,15 +41,15 @@ def _describe_device(device: dict[str, Any], leases: list[dict[str, Any]]) -> st
 
 def _describe_lease(lease: dict[str, Any]) -> str:
     if lease.get("suspension") == "saving":
-        return "stepping aside"
+        return "giving way"
     if lease.get("suspension") == "queued":
-        return f"stepped aside, position {lease['before'] + 1}"
+        return f"gave way, position {lease['before'] + 1}"
     if lease["state"] == "waits":
         return f"waiting, position {lease['before'] + 1}"
     if lease.get("reason"):
         return f"idle, cannot release: {lease['reason']}"
     if lease.get("offloaded"):
-        return "idle, offloaded"
+        return "idle, on the host"
     return str(LEASE_STATES.get(lease["state"], lease["state"]))
 
 

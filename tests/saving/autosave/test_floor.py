@@ -463,7 +463,7 @@ def test_ways_that_raise_in_repeated_steps_are_left_at_once(cli):  # noqa: F811
     kill_with_loadable_handle(cli, RAISES_LATER.format("loss", 0))
     second = cli(*RUN)
     notes = run_status.notes_of(cli.data)
-    assert "cannot continue exactly: a rebuilt attempt has raised AssertionError" in notes
+    assert "cannot continue exactly: an attempt that ran the set-up again has raised AssertionError" in notes
     assert "step 1\n" not in second.out and results(second.out) == run_plainly(cli)
 
 

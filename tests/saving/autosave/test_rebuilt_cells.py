@@ -124,7 +124,7 @@ def test_failed_set_up_puts_the_variables_back(nb, before):
     loop = "for i in range(6): learner.step(1); save_if(i == 1); kill_if(i == 3)"
     nb.run_until_killed(f"data.append(7)\n{before}\n{' ' * before.endswith(':')}{loop}\nhas_ended = True")
     refusal = nb.run("%reitos continue", "error").reply["evalue"]
-    assert "could not be rebuilt" in refusal
+    assert "set-up could not run again" in refusal
     assert nb.value("len(data), 'has_ended' in globals()") == "(6, False)"
     nb.run(re.search("`(%reitos open .*)`", refusal)[1])
     assert nb.value("i, len(data), learner.weight > 4") == "(1, 7, True)"
@@ -328,7 +328,7 @@ def test_batch_notebook(check):
         cli("run", "a.ipynb", "--resume", rc=1)
         if check:
             cli.env["FAIL"] = "1"
-            assert "could not be rebuilt" in cli("run", "a.ipynb", "--resume", rc=1).err
+            assert "set-up could not run again" in cli("run", "a.ipynb", "--resume", rc=1).err
             return
         assert "Resuming inside cell 6" in cli("run", "a.ipynb", "--resume").err
         assert text_of(cli.read("a.out.ipynb")["cells"][-1]).strip() == expected()

@@ -65,7 +65,7 @@ def test_every_cell_is_logged_and_an_idle_kernel_saves(nb):
     nb.run(code_setting_timers(defer_s=0.05))
     nb.settle(5)
     assert coalesced(nb) == [2, 3, 4]
-    assert nb.text("%reitos log").count("ok, coalesced") == 3
+    assert nb.text("%reitos log").count("ok, saved together") == 3
     assert "x += 1; early = [1]" in nb.text("%reitos show 2")
     assert "from 1 to 5" in nb.text("%reitos diff")
     assert "or by a coalesced cell" in nb.text("%reitos why early")

@@ -121,7 +121,7 @@ def test_restart_begins_empty(nb):
     nb.settle(3)
     log = nb.log()
     assert log["branches"] == {"run-1": 1, "run-2": 3}
-    assert nb.text("%reitos checkout 1").startswith("Checked out version 1")
+    assert nb.text("%reitos checkout 1").startswith("Went back to version 1")
     assert nb.text("print(n)") == "1"
 
 

@@ -113,7 +113,7 @@ def test_a_suspension_survives_a_crash_of_the_broker(start, crash):
     student.acquire(kernel="cell")
     trainer.expect("suspend", granted=1)
     shown = broker.run("devices").stdout
-    assert "stepping aside" in shown and "give way to others after 1 s" in shown
+    assert "giving way" in shown and "give way to others after 1 s" in shown
     broker.kill()
 
     student = BrokerClient(broker.start())
@@ -125,7 +125,7 @@ def test_a_suspension_survives_a_crash_of_the_broker(start, crash):
         trainer.expect("suspend", granted=1)
     assert "granted" not in trainer.acquire(suspended=serial)
     student.expect("granted")
-    assert "stepped aside, position 1" in broker.run("devices").stdout
+    assert "gave way, position 1" in broker.run("devices").stdout
     student.release(kernel="cell")
     trainer.expect("granted")
 

@@ -85,7 +85,7 @@ def test_memory_is_shown_by_tenant(gpu_lab):
     swapped, resident = lab.notebook("cu.put(b'x', 70)"), lab.notebook("cu.put(b'x', 80)")
     wait_until(lambda: not any(row["running"] for row in lab.tenants().values()), "the leases to end")
     table = lab.text("devices")
-    for notebook, mib, state, label in [(swapped, 70, "swapped", "swapped out"),
+    for notebook, mib, state, label in [(swapped, 70, "swapped", "on the host"),
                                         (resident, 80, "resident", "resident, idle")]:
         tenant = notebook.server.api("GET", f"reitos/api/kernels/{notebook.kid}/status").json()["tenant"]
         assert tenant["state"] == state and tenant["memory"] >= mib << 20

@@ -86,7 +86,7 @@ def test_devices_shows_what_is_offloaded_and_the_time_lost(gpu_lab, tmp_path):
     wait_until(lambda: re.search(r"paused .* \d+ s \(\d+%\)", lab.text("devices")), "the loss")
     offloaded = lab.tenants()[trainer.kid]["offloaded"]
     assert offloaded == (140 + 160 + 2 * 8) * MIB - lab.cuda.used()  # a context takes 8 MiB
-    assert f"paused, {offloaded >> 20} MiB offloaded" in lab.text("devices")
+    assert f"paused, {offloaded >> 20} MiB on the host" in lab.text("devices")
     room.stop()
     finish()
     assert trainer.collect(cell).status == "ok"
@@ -120,7 +120,7 @@ def test_a_cell_keeps_one_row_and_its_loss_when_its_lease_lapses(gpu_lab, tmp_pa
     wait_until(lambda: room.pids("evaluating"), "the evaluation")
     finish = lab.occupy(room.student, mib=160, frees=True)
     await_state("left")
-    assert f"idle, {lab.tenants()[trainer.kid]['offloaded'] >> 20} MiB offloaded" in lab.text("devices")
+    assert f"idle, {lab.tenants()[trainer.kid]['offloaded'] >> 20} MiB on the host" in lab.text("devices")
     (tmp_path / "evaluated").touch()
     assert await_state("waits")["lost_seconds"] >= lost
     assert len(rows()) == 1 and re.search(r"waiting, .* \d+ s \(\d+%\)", lab.text("devices"))

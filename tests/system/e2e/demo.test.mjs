@@ -48,11 +48,11 @@ test('the training steps aside and continues in a new process', async () => {
 test('the notebooks queue, are swapped out and get their values back', async () => {
   await Promise.all([
     findRow(page, 'Queue', '.ipynb').first().waitFor(),
-    findRow(page, 'GPU memory', 'swapped out').first().waitFor(),
+    findRow(page, 'GPU memory', 'on the host').first().waitFor(),
     ...['small-1', 'small-2', 'large'].map(name =>
       findRow(page, 'GPU memory', new RegExp(`${name}.*values are correct after [1-9]`)).waitFor())
   ]);
-  await demo.waitFor(/large.ipynb +is swapped out[^]*large.ipynb +prints: All 12,582,912 values are correct/);
+  await demo.waitFor(/large.ipynb +is on the host[^]*large.ipynb +prints: All 12,582,912 values are correct/);
   assert.doesNotMatch(demo.output(), /FAILED/);
   await assertAccessible(page, 'html');
   assert.deepEqual([...browser.errors, ...browser.consoleErrors], []);

@@ -57,7 +57,7 @@ test('the status bar opens the help by symptom', async () => {
   await lab.indicator('What now?').click();
   const help = page.locator('.reitos-Help');
   await help.getByRole('heading', { name: 'The loss is NaN' }).waitFor();
-  await help.getByText('docs/guides/changing-settings.md').first().waitFor();
+  await help.getByText('docs/guides/fix-and-continue.md').first().waitFor();
   assert.doesNotMatch(await help.innerText(), /example: cell/);
   await takePicture(page, { name: 'help' });
   await lab.indicator('Saved v2').click();
@@ -76,8 +76,8 @@ test('stale cells are marked and run', async () => {
 });
 
 test('a checkout restores variables and starts a branch', async () => {
-  await press(lab.details, 'Check Out');
-  await press(lab.dialog, 'Check Out');
+  await press(lab.details, 'Go Back');
+  await press(lab.dialog, 'Go Back');
   await lab.version(/v1current/).waitFor();
   await lab.run(2, 'print("x is", x, "y" in dir())');
   await lab.output(2, 'x is 1 False').waitFor();

@@ -192,7 +192,7 @@ second = h5py.File('a.h5', 'r+'); other = second['g']""")
 
 def test_closed_duckdb_connection_is_no_loss(kernel):
     notice = crash_after(kernel, "import duckdb\nwith duckdb.connect('a.duckdb') as con: con.sql('select 1')")
-    assert "placeholder" not in notice and "Not restored" not in notice
+    assert "unusable" not in notice and "Not restored" not in notice
     assert kernel.run("con.sql('select 1')").error.startswith("ConnectionException")
 
 

@@ -105,7 +105,7 @@ export async function restartWithVariables(kernel: Kernel.IKernelConnection): Pr
 
 export async function checkOut(kernel: Kernel.IKernelConnection, version: number | string): Promise<void> {
   const effect = "This replaces the kernel's variables. Saved versions, cells and files do not change.";
-  if (await confirm(`Check out version ${version}?`, effect, 'Check Out')) {
+  if (await confirm(`Go back to version ${version}?`, effect, 'Go Back')) {
     announce('Checkout', await runMagic(kernel, 'checkout', String(version)));
   }
 }

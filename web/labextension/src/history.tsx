@@ -135,8 +135,8 @@ function Details({ kernel, monitor, entry, row, log }: KernelProps & { entry: St
         <Button small disabled={entry.coalesced} onClick={() => perform('Cannot tag', tagVersion(kernel, version))}>
           Tag
         </Button>
-        <Button small disabled={Boolean(problem)} onClick={() => perform('Cannot check out', checkOut(kernel, version))}>
-          Check Out
+        <Button small disabled={Boolean(problem)} onClick={() => perform('Cannot go back', checkOut(kernel, version))}>
+          Go Back
         </Button>
       </div>
       {entry.autosave && <ContinueFromHere monitor={monitor} version={version} latest={lastWorkOf(row).version} details={entry.autosave} />}

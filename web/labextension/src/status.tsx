@@ -116,14 +116,14 @@ function describeVerification(verification: Verification): Indication {
 function describeTenant({ state, running, memory, checkpointable }: Tenant): Indication {
   const size = formatBytes(memory);
   if (state !== 'resident') {
-    return { tone: 'neutral', label: `GPU: ${size} swapped out`, detail: 'It returns to a GPU at its next use.' };
+    return { tone: 'neutral', label: `GPU: ${size} on the host`, detail: 'It returns to a GPU at its next use.' };
   }
   const label = `GPU: ${size} ${running ? 'in use' : 'resident'}`;
   if (!checkpointable) {
     const detail = 'This process cannot be checkpointed, so its memory is freed for others only by a restart.';
-    return { tone: 'warning', label: `${label}, cannot be swapped out`, detail };
+    return { tone: 'warning', label: `${label}, cannot give way`, detail };
   }
-  return { tone: running ? 'active' : 'neutral', label, detail: 'It is swapped out if others need the memory.' };
+  return { tone: running ? 'active' : 'neutral', label, detail: 'It moves to the host if others need the memory.' };
 }
 
 function describeLease({ leases = [], tenant, gpus, devices_error }: KernelStatus): Indication | null {

@@ -68,16 +68,16 @@ static char *state_of(const json_t *loan)
     const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
     const char *suspension = json_get_str(loan, "suspension", "");
     if (!strcmp(suspension, "saving"))
-        return xstrdup("stepping aside");
+        return xstrdup("giving way");
     if (!strcmp(state, "waits"))
         return xasprintf("%s, position %lld",
-                         !strcmp(suspension, "queued") ? "stepped aside" : "waiting",
+                         !strcmp(suspension, "queued") ? "gave way" : "waiting",
                          (long long)json_get_int(loan, "before", 0) + 1);
     if (*json_get_str(loan, "reason", ""))
         return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
     long long mib = json_get_int(loan, "offloaded", 0) >> 20;
     if (mib)
-        return xasprintf("idle, %lld MiB offloaded", mib);
+        return xasprintf("idle, %lld MiB on the host", mib);
     if (!strcmp(state, "left")) /* its process is still there */
         return xstrdup("idle, on the GPU");
     if (!strcmp(state, "runs"))
@@ -117,10 +117,10 @@ static char *describe_residency(const json_t *tenant)
     const char *state = json_get_str(tenant, "state", "");
     long long mib = json_get_int(tenant, "offloaded", 0) >> 20;
     if (mib)
-        return xasprintf("%s%lld MiB offloaded", strcmp(state, "paused") ? "" : "paused, ", mib);
+        return xasprintf("%s%lld MiB on the host", strcmp(state, "paused") ? "" : "paused, ", mib);
     if (!strcmp(state, "resident"))
         state = json_get_bool(tenant, "running", 0) ? "resident, running" : "resident, idle";
-    return xstrdup(strcmp(state, "swapped") == 0 ? "swapped out" : state);
+    return xstrdup(strcmp(state, "swapped") == 0 ? "on the host" : state);
 }
 
 static void print_tenants(struct cli *c, const json_t *answer, const json_t *kernels)

@@ -96,7 +96,7 @@ static const struct cli_option options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 const struct cli_command cli_replay = {
     .name = "replay",
     .operands = "NOTEBOOK|KERNEL [VERSION]",
-    .summary = "rebuild a kernel's state by rerunning its cells",
+    .summary = "make a kernel's variables again by rerunning its cells",
     .description =
         "For kernels whose variables are not saved, such as non-Python kernels. Runs the cells "
         "that led to VERSION (default: the kernel's current version, or the newest) in order, "

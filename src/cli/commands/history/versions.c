@@ -407,7 +407,7 @@ static json_t *version_row(const json_t *v, int64_t head)
     autofree char *summary = summary_of(v);
     autofree char *when = xstrndup(started, 19);
     autofree char *status =
-        xasprintf("%s%s", status_of(v), json_get_bool(v, "coalesced", 0) ? ", coalesced" : "");
+        xasprintf("%s%s", status_of(v), json_get_bool(v, "coalesced", 0) ? ", saved together" : "");
     json_t *row =
         json_pack("{s:s,s:O?,s:s,s:s,s:s,s:s,s:s}", "version", mark, "parent",
                   json_object_get(v, "parent"), "started", when, "seconds", seconds, "status",

@@ -100,7 +100,7 @@
     X(notify_after, "notify-after", INT, "60", "SECONDS",                                      \
       "run time from which a cell counts as long for --notify-command")                        \
     X(save_every_cell, "save-every-cell", BOOL, "false", "",                                   \
-      "never coalesce the saves of cells that change large data")                              \
+      "save after each cell, also if it has changed large data")                               \
     X(model_folders, "model-folders", STR, "", "DIR,...",                                      \
       "read-only folders of models that saved state may refer to, as it does to model caches") \
     X(copy_model_weights, "copy-model-weights", BOOL, "false", "",                             \

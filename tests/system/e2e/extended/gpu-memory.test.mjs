@@ -62,16 +62,16 @@ test('a cell is paused for another, and an idle kernel is swapped out', async ()
   const busy = other.run(`p = cu.put(b'x', 70)\n${useUntil('second')}`);
   await row(/\.ipynb.*paused/).waitFor();
   touch('first');
-  await lab.indicator(/^GPU: .* swapped out$/).waitFor();
-  await row(/work\.ipynb.*swapped out/).waitFor();
-  assert.match(listDevices(), /work\.ipynb +\d+ +swapped out/);
+  await lab.indicator(/^GPU: .* on the host$/).waitFor();
+  await row(/work\.ipynb.*on the host/).waitFor();
+  assert.match(listDevices(), /work\.ipynb +\d+ +on the host/);
   touch('second');
   await busy;
 });
 
 test('managed memory is shown as impossible to checkpoint', async () => {
   await lab.run(0, "cu.call('cuMemAllocManaged', cu.c.byref(cu.c.c_uint64()), cu.c.c_size_t(4096), 1)");
-  await lab.indicator('resident, cannot be swapped out').waitFor();
+  await lab.indicator('resident, cannot give way').waitFor();
   await row(/work\.ipynb.*cannot be checkpointed/).waitFor();
   assert.match(listDevices(), /work\.ipynb +\d+ +resident, idle, cannot be checkpointed/);
   await assertAccessible(dashboard, 'html');

@@ -50,8 +50,8 @@ test('stock server: status, tag, stale cells and checkout', async () => {
   await lab.output(1, 'x is 2').waitFor();
   await lab.command('Show Version History');
   await lab.version('first').click();
-  await press(lab.details, 'Check Out');
-  await press(lab.dialog, 'Check Out');
+  await press(lab.details, 'Go Back');
+  await press(lab.dialog, 'Go Back');
   await lab.version(/current.*first/).waitFor();
 });
 
