@@ -2,7 +2,7 @@
 
 Run as a script by the shim, in any Python environment with ipykernel, which it leaves untouched:
 nothing is installed or written, and this package need not be importable there. Descriptor 3 is a
-SOCK_SEQPACKET socket, one JSON object per packet; docs/internals/protocol.md, "Shim and zygote", describes
+SOCK_SEQPACKET socket, one JSON object per packet; launch/fork_server.py describes
 the messages. Ends when the socket closes. Never prints to stdout.
 
 A forked kernel has to agree with one started by `python -m ipykernel_launcher -f FILE`:

@@ -1,5 +1,5 @@
 /* The kernel's end of a shared stream: a save that the daemon reads from the staging area itself
- * (docs/internals/protocol.md, "Shared streams").
+ * (history/statechan.h, "Shared streams").
  *
  * Its socket carries no data. It decides who gets the area: either our byte that withdraws the save
  * arrives, or the socket was shut down first and the save is written. The end of this process shuts

@@ -7,6 +7,12 @@ the command that continues it instead. Nothing is added to the output of any oth
 
 The daemon must be asked for the savepoint. While it is away or writing a large save, the hint is made from what
 the kernel knows, and the status follows later.
+
+An `execute_reply` that reports a `UsageError` has the metadata `reitos_refusal`. It holds the `code`, `fields`
+and `text` of the message, or null if the error has no code. `reitos run` acts on `edit-refused` and
+`edit-restarts-cell`.
+
+The shim sends the dropped cells as the control message `reitos_queued_request`, with `{execution, queued}`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Answers `reitos_pause_request` (docs/internals/protocol.md). autosave/saving/stopping stops the cell."""
+"""Answers `reitos_pause_request`. autosave/saving/stopping stops the cell.
+
+The request is a control message without content. `reitos_pause_reply` comes at once. It has the `status` "ok",
+or is a standard error reply whose `evalue` is the reason. `running.pausing` is then true until the cell ends
+with the error `CellPaused`, or shows the notice `cell-not-paused` and keeps running.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,45 @@
-"""Publishes a kernel's save status in a file that the daemon reads (docs/internals/protocol.md).
+"""Publishes a kernel's save status in a file that the daemon reads (docs/internals/formats.md).
 
 A file can be read while the kernel is busy or asleep. It is preallocated and mapped, so an update
 needs no system call and works on a full disk.
+
+Each new process resets it. Its fields are:
+  version           The last version that the kernel knows to be durable
+  capturing         A finished cell has not been sent to the daemon yet.
+  coalesced_cells   `[first, last]` of the finished cells that wait to share a save, if there are any. The shim
+                    names them after a crash.
+  durable           `version` has all that was captured, and no later save has failed. `%reitos status` then
+                    prints `(durable)`.
+  compared          All variables were compared with the last capture, by that capture or by the background
+                    check.
+  request           The `msg_id` of the last execute request that this process has started, or null. It is
+                    written at the latest when a cell ends, before the reply.
+  off, failure      Saving is disabled; why the last save failed, or null
+  unsaved, unrestored
+                    Up to 20 variables that the last save omitted (with reasons), and 20 that are missing since
+                    a restore
+  gpu_bytes         What PyTorch's allocator holds on all GPUs; absent while a cell runs, and under the gate
+  recovery          After a crash: `{id, version, error, lost_cells: [first, last]}`. `deferred` is true until a
+                    resumed state is loaded. `recomputable` lists the variables whose cells are safe to repeat.
+  unfinished        Until an interrupted cell is continued, run again or dismissed by the shell message
+                    `reitos_dismiss_request`: the fields of `autosave` and `{count, version, time, inexact,
+                    queued, changes}`, with the IDs of the queued cells and the variables that it changes.
+                    `cause` is "error", "interrupt" or "pause", and absent after a crash or stop. `failure` says
+                    why the savepoint is not offered, if it has failed. `set_up` says what runs again first, if
+                    the savepoint has gaps.
+  verification      As in the run's status, for the last cell that has continued in this process, until another
+                    cell takes a savepoint
+  running.savepoint
+                    `{execution, time, command, continued_from, is_new, is_last_job, monotonic, worked, cost}`,
+                    which the shim reads after a crash. The last three are in seconds: the savepoint's time, the
+                    work of this run before it, and the expected pause of the next save. A kernel that kills
+                    itself for a drill adds `drill`.
+  autosave          While the interrupted cell has one: `{command, source, where, resumable, cell_id,
+                    earlier_run}`
+  running           Once a savepoint of the running cell has been due: `{can_continue, pausing, detail}`,
+                    `protection: {state, where, code}` once there is a verdict, and `long_interval: {minutes,
+                    detail}` if savepoints are over five minutes apart. In `savepoint`, `time` is that of the
+                    last savepoint, and `durable_time` that of the last one that was sent to the disk.
 """
 
 from __future__ import annotations

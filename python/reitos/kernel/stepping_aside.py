@@ -6,6 +6,19 @@ continues under the same execution count, and reports when the cell's code runs 
 
 A request that the cell declines is reported too. A bar on stepping aside is stored from the load until the next
 savepoint, so it stays if the return fails or crashes.
+
+The shim forwards none of these messages to clients. `request` is the ID of the cell's `execute_request`.
+  reitos_preemption
+                    IOPub: `request`; `offer`, which is `{save_s, restart_s}` or null; and optionally `declined`
+                    or `returned`
+  reitos_preempt_request
+                    Control, without a reply: `request`; `until`, a deadline in monotonic seconds, or 0 to
+                    withdraw
+  reitos_suspend    IOPub: the ticket, which becomes the request's metadata `reitos_suspended`. `preemptions`
+                    counts from 1, and distinguishes it from a GPU job's ticket.
+
+The ticket also carries the `warnings` and `logged` messages that must not repeat, and the starts of `timed`
+code. With `reads_natively`, the cell stays on its node. The new process has REITOS_STEPPED_ASIDE set.
 """
 
 from __future__ import annotations

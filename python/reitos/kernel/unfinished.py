@@ -48,7 +48,7 @@ class Entry:
 
 
 class Unfinished:
-    """For the main thread. `status` describes the cell to clients (docs/internals/protocol.md), or is None."""
+    """For the main thread. `status` describes the cell to clients (status_file.py), or is None."""
 
     def __init__(self, shell: Any, link: Link, notices: Notices, savepoints: Savepoints) -> None:
         self._shell, self._link, self._notices, self._savepoints = shell, link, notices, savepoints

@@ -1,6 +1,20 @@
-"""Answers the shim's requests for kernels (docs/internals/protocol.md, "Shim and zygote").
+"""Answers the shim's requests for kernels (docs/internals/formats.md, "Shim and zygote").
 
 It refuses a request if the fork would differ from a new interpreter, and exits when the socket closes.
+
+From the zygote:
+  ready    `python`, `ipykernel`, `preloaded` and `threads`
+  failed   `message`; exit status 1 follows.
+  forked   `id` and `pid`. Kernels are double-forked, so that the shim becomes their parent.
+  refused  `id` and `message`. With `discard`, the shim replaces the zygote and its spares.
+
+From the shim:
+  fork  `id`, `connection_file`, `stderr`, `cwd`, the complete `env`, `args` and `go`
+
+For a spare, `go` is the path of a FIFO. The child initializes, binds its sockets, and reads one line from the
+FIFO: `{"cwd":...,"env":{...},"connection_file":...,"stderr":...}`. It applies these settings, re-executing the
+interpreter if the environment requires that, and starts serving. The files in the fork request remain for the
+kernel's lifetime; the line gives their names in the kernel's folder.
 """
 
 from __future__ import annotations

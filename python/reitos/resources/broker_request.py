@@ -1,4 +1,4 @@
-"""One request to the broker, over its Unix socket (docs/internals/protocol.md, "Broker")."""
+"""One request to the broker, over its Unix socket (src/scheduling/lease/broker_protocol.h)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,28 @@
-"""Answers `%reitos stale` and the `reitos_stale_request` shell message (docs/internals/protocol.md).
+"""Answers `%reitos stale` and the `reitos_stale_request` shell message.
 
 Runs on the kernel's loop. Only rewind() changes the kernel's state.
+
+The request's `cells` lists the code cells in notebook order, each with `id`, `source` and `execution_count`.
+`reitos_stale_reply` is a standard error reply, or has:
+  stale        For each stale cell: `id`, a `reason` for display, and `cause` (`edited`, `not-run`, `failed`,
+               `input`, `file` or `undefined`)
+  run          The IDs of the cells to run, in order. Run the first and ask again, since its result can change
+               the rest.
+  rewind       Null, or a `version` and a `text` for the user. Execute `%reitos stale --rewind VERSION` before
+               the first cell, and ask again if that fails. A client that runs the cell without it gets plans
+               without a rewind from then on.
+  plan         A line of text for each cell in `run`
+  duration     A sentence on how long those cells took when they last ran. Empty if none of them has a recorded
+               run.
+  differences  Sentences on how the result will differ from a clean run
+  undo         The cell that `%reitos undo --last-change` would revert: its `count` and an `excerpt`, and the
+               kernel's `version` for which that holds. Null if there is none.
+  pending      If true, a large save is in progress and the lists are empty. Ask again later.
+
+A request with the metadata `reitos_no_wake: true` never wakes a kernel. While the kernel sleeps or is about to,
+the shim answers with the error `KernelAsleep`. JupyterLab's extension sets this field when it updates its
+marks, and the reply then never has a `rewind`. A request without the field makes a deferred save urgent, so
+that further requests cannot interrupt that save.
 """
 
 from __future__ import annotations

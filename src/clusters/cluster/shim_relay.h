@@ -1,5 +1,10 @@
 /* Lets kernel proxies follow their kernels between an on-demand server and its workers. It speaks
- * the shim's protocol at DATA/relay/run/shim.sock (docs/internals/protocol.md). Loop thread only.
+ * the shim's protocol at DATA/relay/run/shim.sock (shim/shim.h). Loop thread only.
+ *
+ * It answers `hello`, `list` and `own`, and forwards other operations that have `k` to the kernel's
+ * shim, after any migration. A client gets events only for the kernel that it last started or took
+ * over. Each model has `journal`, the folder to read. The relay adds `relaunch` to `start`: the
+ * fields with which another node starts the kernel, which shims repeat in its model.
  */
 #ifndef REITOS_CLUSTER_SHIM_RELAY_H
 #define REITOS_CLUSTER_SHIM_RELAY_H

@@ -18,6 +18,23 @@
  *   <data>/nodes/<name>/kernels/<id>/journal    copy of a kernel's journal that is followed
  *
  * Loop thread only.
+ *
+ * The first line on a link selects one of these services:
+ *   beat        Each line from the caller is answered by one JSON line with the node's load, free
+ *               capacity and `down`, the nodes that it suspects. A new suspicion is sent
+ *               immediately.
+ *   shim, http  A byte stream to the node's `run/shim.sock` or `run/http.sock`. The latter trusts
+ *               the `X-Reitos-User` header, because only nodes and the daemon's own user can reach
+ *               it.
+ *   journal     The caller sends the lines `follow KERNEL FROM` and `leave KERNEL`, and receives
+ *               frames with `k`, `seq`, `wall` (microseconds), `ch` and message parts. FROM 0
+ *               requests the newest 8 to 16 MiB.
+ *   meta        Reads, transactions and watches on an on-demand server's metadata store
+ *               (`src/common/meta/message.h`), for workers with `--meta
+ *               node://NAME@HOST:PORT?key=FILE`.
+ *   chunks      `get` with `ids` returns one frame per chunk (`id`, references and payload), then
+ *               `got`. `hold` with `k` and `root` returns `held` once everything reachable from
+ *               `root` has been fetched, or an `error`.
  */
 #ifndef REITOS_NODE_NODE_H
 #define REITOS_NODE_NODE_H

@@ -2,7 +2,7 @@
  *
  * u32 length of the rest | u32 n | n x u32 part length | parts, all little-endian. Part 0 is a JSON
  * object with "op"; the others are the parts of a Jupyter message. Limits are checked before
- * anything is allocated. Loop thread only. docs/internals/protocol.md lists the operations.
+ * anything is allocated. Loop thread only. shim/shim.h lists the shim's operations.
  */
 #ifndef REITOS_WIRE_FRAME_H
 #define REITOS_WIRE_FRAME_H

@@ -3,7 +3,16 @@
  * needs.
  *
  * What a cell has left running in the background (`!python train.py &`) keeps its devices, as long
- * as it does something. */
+ * as it does something.
+ *
+ * The shim reports the progress of a resource request with `display_data` and `update_display_data`
+ * (`display_id` `reitos-queue-MSG_ID`) and clears it when the cell starts. Pauses use
+ * `reitos-pause-MSG_ID`.
+ *
+ * The dispatched request has `reitos: {devices: [id], cores: [number]}` in its metadata, plus
+ * `until` (Unix time) during a hold. For a kernel without `reitos state`, the request line is
+ * replaced by an empty line.
+ */
 #include <signal.h>
 #include <string.h>
 

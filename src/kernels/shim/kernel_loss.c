@@ -1,5 +1,19 @@
 /* Notices for a kernel that does not save its state. If it is a Python kernel and was meant to, its
- * first cell says why it cannot. After a crash, the next cell says that the variables are gone. */
+ * first cell says why it cannot. After a crash, the next cell says that the variables are gone.
+ *
+ * A kernel that first reaches the daemon after its start sends `reitos_keeps_state` on IOPub,
+ * without content. The shim then adds the feature to its cached `kernel_info_reply`, and does not
+ * forward the message. A process that replaces another has the feature even without a connection,
+ * so that its own crash leads to another restore.
+ *
+ * Replayed cells have the session `reitos-replay` and suppress the notice about a crash. Their
+ * `msg_id` is `TOKEN_VERSION_N_OF` for cell N of OF, with the suffix `_f` if the cell failed
+ * originally.
+ *
+ * If a Python kernel has no state channel, the shim shows the cause in its first cell. It reads
+ * that from `<data>/run/store.problem`, which a daemon without a store writes, or from
+ * `began.obstacle` in the kernel's folder.
+ */
 #include <string.h>
 #include <unistd.h>
 

@@ -1,4 +1,27 @@
-/* The messages of a kernel: from clients through the queue, from the kernel to the journal. */
+/* The messages of a kernel: from clients through the queue, from the kernel to the journal.
+ *
+ * The journal has the kernel's messages on all four channels, and those that the shim generates:
+ * the `restarting` and `dead` statuses, replies to aborted or failed requests, and cached
+ * `kernel_info_reply` messages. A cached reply is followed by status `idle`, and then `busy` if a
+ * cell is running.
+ *
+ * Each `execute_request` is journalled on the shell channel, as the client sent it, when it is
+ * dispatched. Its `metadata.cellId` attributes the output. The gateway does not forward these
+ * records. The kernel always receives `stop_on_error: false`, because the shim's queue implements
+ * that option.
+ *
+ * An `interrupt_request` on the control channel behaves like `interrupt`. After a client's
+ * `shutdown_request`, the kernel restarts or stays dead according to its `restart` field. Requests
+ * to a dead kernel receive an error. When a kernel dies, its running cell receives an `error`
+ * output (`ename` is `KernelDied`, `evalue` the cause), an error reply and `idle`. Queued cells are
+ * aborted. An automatic restart is announced as `restarting`; a requested restart is not announced
+ * on iopub. After more than five consecutive crashes without 10 s of readiness, the status becomes
+ * `dead`.
+ *
+ * A message that the shim, the daemon or the proxy adds for clients repeats the `header.session` of
+ * the kernel's last message. JupyterLab takes another session for a restart, and discards the
+ * messages that it has not yet handled.
+ */
 #include <stdlib.h>
 #include <string.h>
 

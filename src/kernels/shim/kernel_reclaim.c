@@ -1,7 +1,13 @@
 /* Asks idle kernels to release memory without exiting (reitos.state.idling.reclaim).
  *
  * The request is repeated while the kernel stays idle. Its reply says whether memory is still
- * short, which only the kernel knows for its own control group; it is then asked to sleep. */
+ * short, which only the kernel knows for its own control group; it is then asked to sleep.
+ *
+ * A kernel that lists `reitos state` in `supported_features` receives `reitos_reclaim_request` on
+ * the control channel once it has been idle for `reclaim_s` seconds, and again every `reclaim_s` /
+ * 4 (1 to 30 s). Once it has released memory, `reitos_reclaim_reply` has `short_of_memory: true` if
+ * little memory is free.
+ */
 #include "base/alloc.h"
 #include "base/log.h"
 #include "shim/kernel_own.h"

@@ -2,7 +2,30 @@
  *
  * The kernel decides (reitos.state.idling.idle) and we ask: first whether it may sleep, which may
  * make it save once more; then, with all that clients send held back, that it end itself. So
- * whatever is sent reaches either the process that stays or the next one. */
+ * whatever is sent reaches either the process that stays or the next one.
+ *
+ * The steps are:
+ *   1.  The shim sends `reitos_sleep_request` with `{now: false}` on the control channel.
+ *       `reitos_sleep_reply` has a `reason` to stay awake (empty if none), `memory_mib`, and
+ *       `saving: true` for any passing condition, such as a final save or a trial restore. If the
+ *       request has `wanted: true`, the kernel's devices are needed or it is migrating, and it
+ *       copies as much device memory as the host can hold. Before a migration, `request` is the
+ *       waiting cell, for which a reopened notebook first resumes or starts clean. `leaves: true`
+ *       marks a migration, which has its own conditions. After a refusal, the model's `awake` has
+ *       the reason, and the shim retries in `sleep_s` / 4.
+ *   2.  If no request has arrived meanwhile, the shim starts holding back client messages and
+ *       repeats the request with `now: true` and a deadline `until` (monotonic seconds). The kernel
+ *       checks again. It either writes `asleep` at the start of the file `began` in its folder and
+ *       exits, or refuses and receives the held messages.
+ *   3.  The model now has `state: asleep` and `pid: 0`. The shim answers `kernel_info`, interrupts
+ *       and `shutdown_request` itself. Any other message starts a process, which restores the state
+ *       and receives the pending messages in order. `REITOS_SLEPT` in its environment is the idle
+ *       time in seconds, or `renewed` if the process was replaced to change devices or nodes.
+ *
+ * If a cell's reply has the payload `{source: "reitos_restart"}`, the shim holds back the queued
+ * requests and takes these steps at once, with `restart: true`. The kernel then refuses only if it
+ * cannot save, and `REITOS_SLEPT` is `restarted`.
+ */
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,6 +1,14 @@
 /* The files of one kernel: <data>/kernels/<id>/ and its sockets below <data>/run/k/.
  * Small blocking calls on a local disk, without fsync: a crash of the machine ends the kernel too.
- * Loop thread only. */
+ * Loop thread only.
+ *
+ * `<data>/kernels/<id>/` contains `connection.json` (mode 0600), `journal/`, `stderr.log` and
+ * `kernel.json` (start request, annotation and `acked`). The connection file has `transport: ipc`,
+ * `ip` (a path prefix), ports 1 to 5, `key` and `signature_scheme`. The sockets are
+ * `ipc://<data>/run/k/<first 12 characters of id>-N`, where N is 1 for shell, 2 iopub, 3 stdin, 4
+ * control and 5 heartbeat. A spare has a different prefix. Processes with the kernel's
+ * `REITOS_KERNEL_ID` in their environment are terminated with it.
+ */
 #ifndef REITOS_KERNEL_KFILES_H
 #define REITOS_KERNEL_KFILES_H
 

@@ -1,5 +1,5 @@
-/* The operations `job` and `run` of docs/internals/protocol.md, with which `reitos run` and its
- * scripts take part in the queue. */
+/* The operations `job` and `run` of shim/shim.h, with which `reitos run` and its scripts take part
+ * in the queue. */
 #include <string.h>
 #include <sys/socket.h>
 

@@ -1,4 +1,4 @@
-/* The operations of docs/internals/protocol.md, one function each. */
+/* The operations of shim/shim.h, one function each. */
 #include <string.h>
 
 #include "base/alloc.h"

@@ -35,7 +35,7 @@ int kspec_find(const struct kspec_conf *c, const char *name, json_t **ret,
  * it. The name "@python", or a proxy behind a proxy, selects the ipykernel of `default_python`. */
 int kspec_resolve(const struct kspec_conf *c, const char *name, json_t **ret,
                   struct err *e) WARN_UNUSED;
-/* The fields name, argv, env, interrupt, zygote of the shim's `start` (docs/internals/protocol.md).
+/* The fields name, argv, env, interrupt, zygote of the shim's `start` (shim/shim.h).
  * zygote is an object only when argv runs `-m ipykernel_launcher` or `-m ipykernel` with a Python
  * interpreter; argv[0] is made absolute. ERR_KERNEL when the program does not exist. */
 int kspec_start_request(const struct kspec_conf *c, const json_t *entry, json_t **ret,

@@ -83,8 +83,7 @@ void shimc_close(struct shimc *c);
  * for `ms` at most. Returns how many are left. */
 int shimc_kill(struct shimc *c, int ms);
 
-/* One operation of docs/internals/protocol.md. `request` is taken; "op" names it. cb may be NULL.
- */
+/* One operation of shim/shim.h. `request` is taken; "op" names it. cb may be NULL. */
 void shimc_call(struct shimc *c, json_t *request, int timeout_ms, shimc_cb cb, void *arg);
 /* Sends a client's message to the kernel (any channel); `m` is borrowed. */
 void shimc_send(struct shimc *c, const char *kid, struct jmsg *m);

@@ -1,9 +1,26 @@
 /* Decides which lineage belongs to a notebook file, from the records file/<lineage>.
  *
- * A record describes the file as it was last seen; docs/internals/state-format.md lists its fields
- * and the rules. When the evidence is in doubt a file starts a new history, and the old one stays.
+ * A record describes the file as it was last seen; docs/internals/formats.md lists its fields.
+ * When the evidence is in doubt a file starts a new history, and the old one stays.
  *
  * An index belongs to one thread at a time. Calls block on the disk. Paths are absolute.
+ *
+ * A file gets the lineage of the first `file/` record that matches it, in this order:
+ *   1.  The same inode number and birth time. Where there are no birth times, as on NFS, the same
+ *       number, size and modification time.
+ *   2.  The same path, unless the recorded file or its folder is found nearby under another name,
+ *       or the file shares no cell with the record. The search reads at most 128 folders, starting
+ *       from the old folder and its parent.
+ *   3.  The one record whose own file is gone, and that has the same folder inode and name, or the
+ *       same inode number and a common cell.
+ *   4.  The one such record with mostly the same cells. The file's times must not show it to be a
+ *       copy: it was created after the record was written, is not older than the recorded file, and
+ *       was renamed or had its times set after its last write.
+ *
+ * `notebook/` records of earlier releases are imported on first use and left in place. A relative
+ * path is resolved against the last root folder (`served`). If that file has code and none of it
+ * ran in the lineage, the lineage waits for a file under another root whose cells match. If two
+ * lineages name one file, the more recently used one gets it and the other becomes `earlier`.
  */
 #ifndef REITOS_HISTORY_NOTEBOOK_INDEX_H
 #define REITOS_HISTORY_NOTEBOOK_INDEX_H

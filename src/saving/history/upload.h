@@ -36,7 +36,7 @@ bool upload_is_over_budget(const struct upload *u);
 int upload_take(struct upload *u, struct store_batch **ret_batch,
                 const struct state_stream **ret_stream, struct err *e) WARN_UNUSED;
 
-/* ---- shared streams (docs/internals/protocol.md) ---- */
+/* ---- shared streams (history/statechan.h) ---- */
 
 /* Before the start: the frames are in the memory file `area_fd`, which the upload takes. The upload
  * fails unless that file still starts with `serial` once they have been read. */

@@ -7,6 +7,25 @@
  *
  * The bytes are borrowed and must stay until state_image_close. Names and types point into them
  * and are not NUL-terminated. Any thread; one image is not changed after opening.
+ *
+ * Images that travel between processes have further forms. After a cell, the kernel sends only the
+ * differences from its previous image, the *base*. A segment of kind 4 is an unchanged variable,
+ * and has only a name and a position. In the table of contents, the varint after a buffer's length
+ * selects its encoding:
+ *   1, 2     A modified buffer of a variable (1) or of the ambient state (2) in the base. The
+ *            changed 32 KiB pieces are contiguous from the offset. Fields that follow: text name;
+ *            varint buffer number in that segment; text of varint pairs (unchanged pieces, then
+ *            included pieces).
+ *   3        Sent to a restoring kernel, with the data left in packs. Fields that follow: text of
+ *            three varints per extent: file (0 the image, n the nth descriptor after it), offset,
+ *            length.
+ *   4, 5, 6  As 0, 1 and 2, with the data in a stream. The offset is the number of its first piece
+ *            there. Never stored. Fields that follow: as for 0, 1 and 2.
+ *   8        As 3, with holes for references. Never stored. Fields that follow: JSON text with
+ *            `[position, file offset, length, digests in base64, description]` for each reference;
+ *            then as for 3.
+ *
+ * Extents may overlap: a constant array maps the same few pieces repeatedly.
  */
 #ifndef REITOS_STATE_IMAGE_H
 #define REITOS_STATE_IMAGE_H

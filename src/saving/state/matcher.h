@@ -1,9 +1,17 @@
 /* Finds the pieces of one save that model files already hold, and stores references (reference.h)
  * in their place.
  *
- * The kernel offers ranges of files, each with its first bytes (docs/internals/protocol.md, "Model
- * files"). An offer is only a hint: each piece is compared with the file in full. Whatever is
- * malformed, unreadable or different is copied. One thread at a time; calls block on the disk.
+ * The kernel offers ranges of files, each with its first bytes. An offer is only a hint: each
+ * piece is compared with the file in full. Whatever is malformed, unreadable or different is
+ * copied. One thread at a time; calls block on the disk.
+ *
+ * If references are allowed, the `welcome` has `model_files`: `{folders, mirror}`. A kernel may
+ * then send an *offer* as a second descriptor of `stream`, or as the field `model_files` of a
+ * save's record, which is not stored. An offer is `{mirror, files: [{path, name, model, ranges}]}`.
+ * Each range is `[first 8 bytes as a signed number, offset, end]`.
+ *
+ * Before it publishes the version, the daemon sends `referenced` with a JSON list of `[path, inode,
+ * size, modification time in ns]`.
  */
 #ifndef REITOS_STATE_MATCHER_H
 #define REITOS_STATE_MATCHER_H

@@ -1,9 +1,27 @@
-/* Messages between shims and the broker; docs/internals/protocol.md lists the operations. Any
- * thread.
+/* Messages between shims and the broker, in frames (wire/frame.h). Any thread.
  *
  * Both sides send the whole state of a lease whenever it changes: the shim a report, the broker a
  * decision. Messages are therefore idempotent, and a reconnection only repeats the reports.
  * Device sets have one bit for each device of the broker's inventory. Flags are 0 or 1.
+ *
+ * Operations, each with its sender:
+ *   hello             Client. `version` (1), and in a pod `token`
+ *   report, decision  Client, broker. The whole state of a lease, as below.
+ *   synced            Client. All leases have been reported; the others of this process have ended.
+ *   shim, kernel      Client. The client obeys demands; a kernel's ID, state, PID, start time and
+ *                     memory
+ *   admin             Both. An administrator's request, and its `result` or `error`
+ *   allowance         Broker. The user's limits, and what is left of them
+ *   warn, yield, stop
+ *                     Broker. Demands to warn a kernel or job, to end its use of a reserved GPU, or
+ *                     to stop it
+ *   status            Both. A request with `id` and optionally `history`; the reply's `model` is
+ *                     the output of `reitos devices -o json`.
+ *   pool              Both. A request to the pool, and its reply
+ *   inventory, capacity
+ *                     Broker. The host's devices; their health and load
+ *   error             Broker. The reason for a disconnection. With `refused`, the token is at fault
+ *                     and waiting requests fail.
  */
 #ifndef REITOS_LEASE_BROKER_PROTOCOL_H
 #define REITOS_LEASE_BROKER_PROTOCOL_H
