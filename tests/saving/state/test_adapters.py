@@ -90,7 +90,7 @@ def test_patch_in_a_cell_is_refused(daemon):
 
 
 def test_the_manuals_patching_adapter_outlives_crashes(daemon):
-    page = (REPO / "docs/guides/adapters.md").read_text()
+    page = (REPO / "docs/reference/saved-objects.md").read_text()
     blocks = re.findall(r"```python\n(.*?)```", page, re.S)
     option = "    def _set_option(self, name, value):\n        print('set', name, value)\n"
     Path(daemon.home, "site-packages/mylib.py").write_text(blocks[0] + option)

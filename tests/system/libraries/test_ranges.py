@@ -8,7 +8,7 @@ import pytest
 import ranges
 from daemon import BUILD
 from drivers import ReitosKernel, ReitosServer
-from library_table import PAGE, table_of_ranges
+from library_table import PAGE, paragraph_of_ranges
 from scenario import BASE, CUES, OFFLINE, PYTHON, USES_OLDEST, run_all
 from scenarios.wandb_runs import ENV as OFFLINE_WANDB
 
@@ -50,7 +50,7 @@ def test_declared_ranges_are_the_pinned_versions():
 
 
 def test_manual_shows_the_declared_ranges():
-    assert table_of_ranges() in PAGE.read_text(), "run library_table.py"
+    assert paragraph_of_ranges() in PAGE.read_text(), "run library_table.py"
 
 
 @pytest.mark.extended
