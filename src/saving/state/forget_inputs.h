@@ -1,5 +1,5 @@
-/* Erases inputs from the archive of IPython's history (docs/internals/state-format.md, "Input
- * history"). Blocks on the store, so call it from a worker thread. */
+/* Erases inputs from the archive of IPython's history (docs/internals/formats.md, "Ambient
+ * state"). Blocks on the store, so call it from a worker thread. */
 #ifndef REITOS_STATE_FORGET_INPUTS_H
 #define REITOS_STATE_FORGET_INPUTS_H
 
