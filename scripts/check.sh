@@ -1,5 +1,5 @@
 #!/bin/sh
-# Selects and runs the stages of `make check` and its relatives; see docs/internals/testing.md.
+# Selects and runs the stages of `make check` and its relatives; see tests/README.md.
 # scripts/check/stage.sh defines each stage.
 # shellcheck disable=SC2086  # lists of words
 set -eu

@@ -1,4 +1,4 @@
-# Builds the packages and tries the wheels. On a tag it releases them; see docs/internals/releasing.md.
+# Builds the packages and tries the wheels. On a tag it releases them; see packaging/README.md.
 name: Wheels
 
 on:

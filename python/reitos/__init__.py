@@ -1,6 +1,6 @@
 """REITOS: notebooks whose kernels start at once and keep their state."""
 
-# The only source of the version; docs/internals/releasing.md says how to change it.
+# The only source of the version; packaging/README.md says how to change it.
 __version__ = "0.6.0"
 
 

@@ -2,7 +2,7 @@
 
 REITOS brings the extension for the system's Python. Kernels of another one (3.10 to 3.15) do this when they
 first start, which takes some seconds, once for each user and version of the sources.
-For tests, it is built anew in a folder that is named (docs/internals/testing.md).
+For tests, it is built anew in a folder that is named (tests/README.md).
 
 Needs a C compiler (CC, cc, gcc or clang) and that Python's headers, which conda's environments have.
 """

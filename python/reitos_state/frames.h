@@ -1,4 +1,4 @@
-/* Reads the frames of Python functions, and stops at their lines (docs/internals/frames.md).
+/* Reads the frames of Python functions, and stops at their lines (docs/internals/design.md).
  * Only set_frame_slot() writes to a frame. All functions need the GIL.
  *
  * frame_slot(frame, index)

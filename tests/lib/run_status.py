@@ -1,4 +1,4 @@
-"""Reads what runs publish, and asks them to pause, as docs/internals/run-status.md describes."""
+"""Reads what runs publish, and asks them to pause, as docs/internals/formats.md describes."""
 
 import json
 import os

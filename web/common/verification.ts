@@ -1,4 +1,4 @@
-/** Whether the steps that a continued run has repeated match their first execution (docs/internals/run-status.md). */
+/** Whether the steps that a continued run has repeated match their first execution (docs/internals/formats.md). */
 
 export interface Verification {
   state: string;

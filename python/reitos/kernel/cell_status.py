@@ -1,4 +1,4 @@
-"""Publishes the status of a kernel's long cells, or of a whole batch notebook (docs/internals/run-status.md).
+"""Publishes the status of a kernel's long cells, or of a whole batch notebook (docs/internals/formats.md).
 
 A short interactive cell costs no system call: it is published once it has lasted from one tick to the next, has
 taken a savepoint, or has continued from one. The ticks stop while such a kernel is idle. A batch notebook is

@@ -1,4 +1,4 @@
-/* Requests to the JupyterHub service that creates worker pods (docs/internals/clusters.md).
+/* Requests to the JupyterHub service that creates worker pods (docs/internals/formats.md).
  * Blocking, for at most 15 s; any thread. Arguments are borrowed. */
 #ifndef REITOS_CLI_HUB_CLIENT_H
 #define REITOS_CLI_HUB_CLIENT_H

@@ -1,4 +1,4 @@
-/* The part of `reitos run` in a run's status (docs/internals/run-status.md). It tells the run's
+/* The part of `reitos run` in a run's status (docs/internals/formats.md). It tells the run's
  * processes which command has started them, and records how a batch notebook has ended.
  * Blocking; one thread. */
 #ifndef REITOS_CLI_RUN_ORIGIN_H

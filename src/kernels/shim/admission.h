@@ -1,4 +1,4 @@
-/* Decides when the cell at the front of a kernel's queue starts (docs/internals/admission.md).
+/* Decides when the cell at the front of a kernel's queue starts.
  *
  *     IDLE --> a hold --> LEASING --> RUNNING --> IDLE
  *
@@ -8,6 +8,9 @@
  *
  * No I/O, and time comes from base/sys.h, so tests run it in virtual time. One thread. Callbacks
  * must not call the functions that change the machine.
+ *
+ * To add a hold, give it a state and a place in find_next_state(), and call
+ * kernel_retry_admission() when its cause may have ended.
  */
 #ifndef REITOS_SHIM_ADMISSION_H
 #define REITOS_SHIM_ADMISSION_H

@@ -1,5 +1,5 @@
 /* Lets a running cell step aside: it takes a savepoint, its process ends, and it continues in the
- * next one (docs/internals/preemption.md). The kernel's side is reitos.kernel.stepping_aside.
+ * next one (docs/internals/design.md). The kernel's side is reitos.kernel.stepping_aside.
  *
  * The kernel reports its cell's offer, and the suspender passes the scheduler's request back. The
  * kernel answers with a ticket, with which kernel_suspend.c queues the request again. The cell is
@@ -7,7 +7,12 @@
  *
  * A cell that declines or is late keeps running. An interrupt of a cell that is away waits for its
  * return, so that the variables and handlers are those of plain Python. A second one cancels the
- * cell. If it does not return, it is unfinished, and its savepoint is offered. */
+ * cell. If it does not return, it is unfinished, and its savepoint is offered.
+ *
+ * The next process starts at once, so that its imports overlap the other user's cell. If its
+ * restore needs a GPU, it gets the cell's own lease, and so is no idle tenant that others could
+ * evict.
+ */
 #include <string.h>
 
 #include "base/alloc.h"

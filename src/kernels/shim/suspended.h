@@ -1,5 +1,5 @@
 /* The request of a suspended cell: one whose process has ended so that the cell can continue on a
- * node with a GPU (docs/internals/admission.md). It keeps its message ID, so clients see one
+ * node with a GPU (docs/internals/design.md). It keeps its message ID, so clients see one
  * execution. Its metadata has the kernel's ticket, and its code continues from the savepoint.
  * A *preempted* one has stepped aside for others (kernel_preempt.c). It needs no job, and keeps its
  * code, which decides its resources. The kernel gets the ticket's command instead.

@@ -23,7 +23,7 @@
 void undo_logs_collect(uv_loop_t *loop, struct lineages *ls, const char *data, const json_t *closed,
                        void (*done)(void *arg), void *arg);
 
-/* Removes the witnesses that lie beside a lineage's undo logs (docs/internals/witness.md). It
+/* Removes the witnesses that lie beside a lineage's undo logs (docs/internals/formats.md). It
  * blocks, and any thread may call it. A lineage without logs is no error. */
 int undo_logs_erase_witnesses(const char *data, const char *lineage, struct err *e) WARN_UNUSED;
 

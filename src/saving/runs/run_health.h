@@ -1,4 +1,4 @@
-/* What has gone wrong in a run: its stall, and its attempts (docs/internals/run-status.md).
+/* What has gone wrong in a run: its stall, and its attempts (docs/internals/formats.md).
  * Any thread; calls read /proc. Results are new references. */
 #ifndef REITOS_RUNS_RUN_HEALTH_H
 #define REITOS_RUNS_RUN_HEALTH_H

@@ -1,5 +1,5 @@
 /* Whether the steps that a continued run has repeated match their first execution
- * (docs/internals/run-status.md). Any thread; may block on a job's folder. */
+ * (docs/internals/formats.md). Any thread; may block on a job's folder. */
 #ifndef REITOS_RUNS_RUN_VERIFICATION_H
 #define REITOS_RUNS_RUN_VERIFICATION_H
 

@@ -1,5 +1,5 @@
 /* The owner's side of a preemption through a savepoint, shared by kernels and jobs
- * (docs/internals/preemption.md).
+ * (docs/internals/design.md).
  *
  * The normal path: the run makes an offer, the scheduler chooses it, and `ask` passes the request
  * on. Once the savepoint is durable, the owner calls suspender_commit() and ends the processes.

@@ -1,1 +1,1 @@
-"""Runs the GPU tests on real GPUs, for `make check-gpu`. See docs/internals/testing.md."""
+"""Runs the GPU tests on real GPUs, for `make check-gpu`. See tests/README.md."""

@@ -1,1 +1,1 @@
-"""A two-node Kubernetes with JupyterHub and the REITOS chart; see docs/internals/testing.md."""
+"""A two-node Kubernetes with JupyterHub and the REITOS chart; see tests/README.md."""

@@ -1,4 +1,4 @@
-"""What users of Jupyter servers have reported, where no other test covers it: docs/internals/testing.md."""
+"""What users of Jupyter servers have reported, where no other test covers it: ../jupyter-regressions.md."""
 
 import json
 import os

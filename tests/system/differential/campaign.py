@@ -1,4 +1,4 @@
-"""Runs generated sessions until the log holds COUNT distinct ones (docs/internals/differential.md).
+"""Runs generated sessions until the log holds COUNT distinct ones (README.md).
 
 Exits with status 1 if the log holds a silent difference or an error.
 """

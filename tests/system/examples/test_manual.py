@@ -1,6 +1,6 @@
 """The manual's examples print what their pages show.
 
-docs/internals/testing.md describes the common markers. These are the others:
+tests/README.md describes the common markers. These are the others:
 
     server, broker  runs the block in the background; a server replaces the previous one
     lose FILE       stops the server, and deletes a file of its data folder

@@ -1,6 +1,6 @@
 """Loads a savepoint, for its cell to continue or for the user to look at, and keeps the later changes.
 
-To continue, load() makes a plan, asks for consent and applies the plan (docs/internals/plan.md). If any of
+To continue, load() makes a plan, asks for consent and applies the plan (docs/internals/design.md). If any of
 these steps raises an exception, as a stop and a dry run do, the variables from before the load are put back.
 """
 

@@ -1,7 +1,7 @@
 """What the running or last cell has done with files, besides the paths that it has written (written_paths.py).
 
 That list has the files that a cell opens. A cell also writes through descriptors that earlier cells have
-opened, which only a comparison of those files shows. See "File activity" in docs/internals/saving.md.
+opened, which only a comparison of those files shows.
 This record is for the main thread, and never changes a file.
 """
 

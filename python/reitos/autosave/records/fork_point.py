@@ -1,4 +1,4 @@
-"""Describes the savepoint of another run, at which a fork starts (docs/internals/forks.md)."""
+"""Describes the savepoint of another run, at which a fork starts (docs/internals/design.md)."""
 
 from __future__ import annotations
 

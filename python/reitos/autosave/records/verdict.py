@@ -1,4 +1,4 @@
-"""Whether a run is protected, and the file in which other processes read that (docs/internals/rehearsal.md)."""
+"""Whether a run is protected, and the file in which other processes read that (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

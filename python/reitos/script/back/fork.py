@@ -1,4 +1,4 @@
-"""Chooses the savepoint of a run that was started with `--fork RUN` (docs/internals/forks.md).
+"""Chooses the savepoint of a run that was started with `--fork RUN` (docs/internals/design.md).
 
 | The run file                          | The run                                                         |
 | Is new                                | Loads the original's savepoint, and is written once that works  |

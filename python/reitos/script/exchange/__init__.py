@@ -1,1 +1,1 @@
-"""How the ranks of a job exchange values, and agree on a savepoint (docs/internals/ranks.md)."""
+"""How the ranks of a job exchange values, and agree on a savepoint (docs/internals/design.md)."""

@@ -1,4 +1,4 @@
-"""Publishes the status of a script's process, from before its first line (docs/internals/run-status.md)."""
+"""Publishes the status of a script's process, from before its first line (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Asks the operating system what it holds for this process, and finds what no restore would bring back.
 
-This is the one rule for cells and scripts whose process is about to end (docs/internals/preemption.md). Each
+This is the one rule for cells and scripts whose process is about to end (docs/internals/design.md). Each
 descriptor, lock, timer and mapped file must be *claimed* by something that restores it:
 
 - The host opens its own descriptors again.
@@ -14,6 +14,10 @@ out of the process.
 
 The census opens no file of the program, because closing it would release its POSIX locks. A descriptor that
 another thread closes meanwhile is skipped. For the main thread.
+
+Linux cannot tell a pipe of the CUDA driver from one whose number is in a variable, so
+reitos_state/raw_descriptors.c records the numbers that Python code receives. A file, pipe or eventfd that the
+program opens through ctypes passes for native code's.
 """
 
 from __future__ import annotations

@@ -1,5 +1,10 @@
 /* Chooses the processes whose writes libreitos-audit.so observes: the user's programs and kernels,
- * but none of REITOS's services. See docs/internals/preloading.md. */
+ * but none of REITOS's services.
+ *
+ * A service that a run has started may have the library, but its REITOS_WRITES is empty. A script
+ * without --resume and a kernel of another language do not get the library. A guest kernel loads it
+ * late (python/reitos_state/open_hooks.c).
+ */
 #ifndef REITOS_BASE_OBSERVED_H
 #define REITOS_BASE_OBSERVED_H
 

@@ -1,4 +1,4 @@
-"""Reads a list of public notebooks (docs/internals/differential.md), and prepares each to run offline."""
+"""Reads a list of public notebooks (../README.md), and prepares each to run offline."""
 
 import json
 import random

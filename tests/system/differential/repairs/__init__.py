@@ -1,1 +1,1 @@
-"""Programs with a fault that strikes late, and its repair: see docs/internals/differential.md."""
+"""Programs with a fault that strikes late, and its repair: see ../README.md."""

@@ -1,4 +1,4 @@
-"""A witness as data and as JSON lines, to which each recorded step adds one (docs/internals/witness.md).
+"""A witness as data and as JSON lines, to which each recorded step adds one (docs/internals/formats.md).
 
 Its file is in the folder of its savepoint's undo log, so that both are removed together.
 It is not flushed. It survives the end of the process, and after a power cut it may only be shorter.

@@ -1,4 +1,4 @@
-"""Shows a repeated set-up the run's outputs as they were at the first start (docs/internals/rebuilding.md).
+"""Shows a repeated set-up the run's outputs as they were at the first start (docs/internals/design.md).
 
 The normal path: enter() puts the process in a FirstView, arrive() ends that at the loop, and leave() decides
 which fresh names give way to saved ones. When the undo has returned the files to the savepoint, what the set-up

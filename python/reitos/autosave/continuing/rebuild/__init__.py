@@ -22,5 +22,9 @@ The *floor* is the last resort of a training. floor_route.py and floor.py replac
 
 Nothing changes before step 4. After any failure, a script replaces its process and takes the next way
 (script/recovery/fallback.py). A notebook first runs earlier cells, and cannot replace its process: see
-notebook.py, notebook_gaps.py and notebook_way.py. docs/internals/rebuilding.md has the rules.
+notebook.py, notebook_gaps.py and notebook_way.py.
+
+A savepoint with gaps is not rehearsed, so its run does not step aside. One command runs the set-up for only one
+savepoint. An error of a child or a device, an ImportError, and any OSError but EBADF do not count against a
+way.
 """

@@ -1,4 +1,4 @@
-"""Continues a job on another number of ranks, which is called *resizing* it (docs/internals/ranks.md).
+"""Continues a job on another number of ranks, which is called *resizing* it (docs/internals/design.md).
 
 Resizing is a floor (rebuild/floor.py) with the opposite default. The number of ranks has gone into any value of
 the set-up, from a sampler to a count of steps, so values stay fresh unless the loop has changed them.

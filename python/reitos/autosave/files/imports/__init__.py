@@ -1,4 +1,4 @@
-"""Keeps a restore from repeating what the user's modules do to files (docs/internals/repeated-imports.md).
+"""Keeps a restore from repeating what the user's modules do to files (docs/internals/design.md).
 
 A restore imports the user's modules again, and one of them may open its log with "w" or clear a folder. Such a
 module runs in a Session, which shows it a private view of the files. This file only recognizes those imports,

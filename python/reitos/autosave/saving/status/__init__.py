@@ -1,1 +1,1 @@
-"""What a run publishes for `reitos runs` and the dashboard (docs/internals/run-status.md)."""
+"""What a run publishes for `reitos runs` and the dashboard (docs/internals/formats.md)."""

@@ -1,4 +1,4 @@
-"""Decides from the status of its ranks whether a run is stalled (docs/internals/run-status.md).
+"""Decides from the status of its ranks whether a run is stalled.
 
 A run is stalled if none of its ranks has made progress for the longest of their limits. So a rank may wait in a
 barrier while another evaluates. Only rank 0's host judges, because it cannot see the ranks of other hosts, and

@@ -1,4 +1,4 @@
-"""Decides whether a running cell, script or rank may step aside for others (docs/internals/preemption.md).
+"""Decides whether a running cell, script or rank may step aside for others (docs/internals/design.md).
 
 The host drives the normal path:
 
