@@ -1,4 +1,4 @@
-// Follows docs/tutorials/first-crash.md in real time, and records its screenshots and continue.gif in docs/images.
+// Follows docs/tutorials/first-notebook.md in real time, and records its screenshots and continue.gif in docs/images.
 // Run it after `scripts/check.sh setup`:  node record-continue.mjs
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -8,9 +8,9 @@ import { notebook, openNotebook, startBrowser, waitForKernel } from './browser.m
 import { Daemon, repo } from './daemon.mjs';
 import { Lab, press } from './interface.mjs';
 
-const tutorial = readFileSync(join(repo, 'docs/tutorials/first-crash.md'), 'utf8');
+const tutorial = readFileSync(join(repo, 'docs/tutorials/first-notebook.md'), 'utf8');
 const [setup, typo, , training, , check, mistake] = [...tutorial.matchAll(/```python\n(.*?)\n```/gs)].map(found => found[1]);
-const [, interval] = tutorial.match(/REITOS_STATE_AUTOSAVE=(\d+)/);
+const [, interval] = tutorial.match(/REITOS_AUTOSAVE_INTERVAL=(\d+)/);
 const ENCODE = `import json, sys; from PIL import Image
 paths, durations = zip(*json.load(sys.stdin))
 first, *rest = (Image.open(path).convert("RGB").quantize(128) for path in paths)
@@ -55,15 +55,14 @@ try {
 
   await lab.run(2, training);
   await page.evaluate(() => window.jupyterapp.shell.currentWidget.content.scrollToItem(2, 'start'));
-  await addEpochs(2, 5, 6, 7);
-  await lab.indicator('cell can continue').waitFor();
+  await addEpochs(2, 5, 6, 7, 8);
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   process.kill(kernels[0].pid, 'SIGKILL');
   await offer.scrollIntoViewIfNeeded();
   await addFrame(4000);
-  await saveImage('crashed');
   await press(offer, 'Continue');
-  await addEpochs(2, 8, 9);
+  await lab.output(2, 'Verified').waitFor();
+  await addEpochs(2, 9);
   await lab.cell(2).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
   await addFrame(3000);
   execFileSync(join(repo, 'build/venv/bin/python'), ['-c', ENCODE, join(repo, 'docs/images/continue.gif')],

@@ -38,7 +38,7 @@ def test_readme_drills_a_script_in_three_commands(tmp_path):
 
 def test_tutorial_sleeps_for_less_than_a_minute():
     """Even if each of its loops runs from its start, the corrected one included."""
-    page = (REPO / "docs/tutorials/first-crash.md").read_text()
+    page = (REPO / "docs/tutorials/first-notebook.md").read_text()
     loops = re.findall(r"for epoch in range(\(.*\)):\n.*\n +time\.sleep\((\d+)\)", page)
     assert len(loops) == page.count("time.sleep(")
     assert sum(len(range(*ast.literal_eval(bounds))) * int(seconds) for bounds, seconds in loops) < 60

@@ -69,7 +69,7 @@ def test_large_save_in_the_background(notebook):
 
 def test_tutorial(daemon_factory):
     """The cells sleep longer than written, for the default interval: an emulated savepoint is slow."""
-    page = (REPO / "docs/tutorials/first-crash.md").read_text().replace("time.sleep(4)", "time.sleep(25)")
+    page = (REPO / "docs/tutorials/first-notebook.md").read_text().replace("time.sleep(4)", "time.sleep(25)")
     setup, typo, corrected, loop, resume, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     weights = "import zlib; print([zlib.crc32(w.tobytes()) for w in model.coefs_ + model.intercepts_])"
     script = f"{setup}time.sleep = lambda seconds: None\n{corrected.removeprefix(resume)}{loop}{weights}"

@@ -1,4 +1,4 @@
-"""Follows docs/guides/agents.md with the real jupyter-mcp-server and a scripted MCP client."""
+"""Follows docs/guides/editors-and-agents.md with the real jupyter-mcp-server and a scripted MCP client."""
 
 import itertools
 import json
@@ -14,7 +14,7 @@ from stock_jupyter import StockServer, install_plain_kernel
 from waiting import DEADLINE, code_setting_timers, scaled
 
 PROGRAMS = REPO / "build/venv-agents/bin"
-GUIDE = (REPO / "docs/guides/agents.md").read_text()
+GUIDE = (REPO / "docs/guides/editors-and-agents.md").read_text()
 SKILL = REPO / "packaging/skills/reitos/SKILL.md"
 LIMIT_S = int(scaled(5))
 # Stands for the guide's sleep. Continuing undoes nothing in .cache, so that log shows every epoch that ran.
