@@ -1,4 +1,4 @@
-"""Input just beyond each limit of docs/reference/limits.md is refused under a 500 MB memory cap."""
+"""Input just beyond each size limit of docs/reference/configuration.md is refused under a 500 MB memory cap."""
 
 import contextlib
 import http.client
@@ -14,7 +14,8 @@ from jupyter_ws import Server
 from waiting import DEADLINE, wait_until
 
 UNITS = {"bytes": 1, "columns": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
-ROWS = re.findall(r"^\| (.+?) \| (\d+) (\w+) \|", (REPO / "docs/reference/limits.md").read_text(), re.MULTILINE)
+TABLE = (REPO / "docs/reference/configuration.md").read_text().partition("## Size limits")[2]
+ROWS = re.findall(r"^\| (.+?) \| (\d+) (\w+) \|", TABLE, re.MULTILINE)
 TOO_LARGE = {name: int(number) * UNITS[unit] + 1 for name, number, unit in ROWS}
 MEMORY_CAP = ["prlimit", "--as=500000000"]
 
