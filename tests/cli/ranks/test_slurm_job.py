@@ -1,4 +1,4 @@
-"""Jobs on two nodes of Debian's Slurm pass time limits and preemptions, as in docs/guides/slurm-jobs.md."""
+"""Jobs on two nodes of Debian's Slurm pass time limits and preemptions (docs/guides/slurm-and-ranks.md)."""
 
 import itertools
 import os
@@ -73,7 +73,7 @@ PartitionName=high Nodes=s0 PriorityTier=2
 '''
 PREEMPT = "sbatch", "--partition=high", "--exclusive", "--output=/dev/null", "--wrap=true"
 REITOS = "reitos run --resume --requeue --"
-MANUAL = Path(__file__).parents[3] / "docs/guides/slurm-jobs.md"
+MANUAL = Path(__file__).parents[3] / "docs/guides/slurm-and-ranks.md"
 
 
 def read_script(heading, *replacements):

@@ -1,4 +1,4 @@
-/* What was used and saved in the last days. docs/guides/dashboard.md states the model. */
+/* What was used and saved in the last days. docs/reference/scripts.md states the model. */
 #include <stdlib.h>
 
 #include "base/alloc.h"
