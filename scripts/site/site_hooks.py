@@ -37,10 +37,13 @@ def follow(page: Path, link: str) -> Path:
 
 
 def on_config(config: MkDocsConfig) -> None:
-    """Each heading of the index becomes a section, and each table row a group in it."""
+    """Each heading of the index becomes a section, and each table row a group in it.
+
+    The look-up tables at the index's end stay out of the navigation.
+    """
     index = DOCS / "README.md"
     config.nav = [{"Home": index.name}]
-    for section in index.read_text().split("\n## ")[1:]:
+    for section in index.read_text().partition("<!-- look-up tables -->")[0].split("\n## ")[1:]:
         title, *lines = section.splitlines()
         entries: list[object] = []
         for line in lines:
