@@ -1,4 +1,4 @@
-"""The outcome of a drill, as sentences and as JSON (docs/guides/drill.md)."""
+"""The outcome of a drill, as sentences and as JSON (docs/reference/continuing.md)."""
 
 from __future__ import annotations
 
