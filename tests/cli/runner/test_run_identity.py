@@ -65,6 +65,21 @@ def test_apply_finds_the_run_after_the_fresh_start_was_stopped(cli, command, dif
     assert not first.exists()
 
 
+@pytest.mark.parametrize("is_empty", [True, False])
+def test_apply_finds_the_run_after_the_fresh_start_was_stopped_at_once(cli, is_empty):
+    """Ctrl-C right after the notice leaves a run file that is empty, or does not have its command yet."""
+    (cli.work / "train.py").write_text(TRAIN.replace('out + "/log"', "os.devnull"))
+    run(cli, "--", "python", "train.py", "1", "out", rc=KILLED)
+    [first] = cli.work.glob("*.d/*.resume")
+    (cli.work / "cue-save2").touch()
+    run(cli, "--", "python", "train.py", "2", "out", rc=KILLED)
+    [second] = set(cli.work.glob("*.d/*.resume")) - {first}
+    record = json.loads(second.read_text())
+    del record["command"]
+    second.write_text("" if is_empty else json.dumps(record))
+    assert run(cli, "--apply", "--", "python", "train.py", "2", "out").out == "2 2\n3 2\n"
+
+
 @pytest.mark.extended
 def test_apply_does_not_give_a_sweeps_run_to_another_setting(cli):
     for name in "save1", "kill1":

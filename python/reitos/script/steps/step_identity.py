@@ -128,14 +128,17 @@ class Identity:
                 step = self._read_step(path)
             except (TypeError, LookupError, AttributeError):  # the record is damaged
                 continue
-            if step.command.program == self._command.program:
+            if step and step.command.program == self._command.program:
                 yield step
 
-    def _read_step(self, path: str) -> Earlier:
+    def _read_step(self, path: str) -> Earlier | None:
+        """Returns None for a run that was stopped as it started, because an answer cannot be meant for it."""
         record = read_json(path) or {}
         present = self._command
         command = StepCommand.decode(record.get("command"))
         if command is None:  # only its name tells which variables it had
+            if _has_answer() and not record.get("saved_on") and not path.endswith(DONE):
+                return None
             if name_of(path).endswith(self._released_digest):
                 return Earlier(path, present, present.arguments, [], [])
             command = replace(present, arguments=record["arguments"], job={}, first_job={},
