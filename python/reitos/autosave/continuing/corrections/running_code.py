@@ -103,7 +103,8 @@ class RunningCode:
         """
         corrected: list[SavedTopLevel] = []
         namespace = self._host.namespace
-        label: str = message("whole-cell")
+        # A plan lays out its table before a host chooses the wording.
+        label: str = "the script" if self._host.is_script else message("whole-cell")
         where = ""
         for index, level in enumerate(top_levels):
             result: SavedTopLevel = {**level}
