@@ -1,4 +1,4 @@
-"""A pipeline of three processes, for trying impact analysis (docs/guides/impact.md).
+"""A pipeline of three processes, for trying impact analysis (docs/tools/impact.md).
 
     reitos trace --out run1 -- python3 examples/impact.py
     reitos impact normalize --trace run1

@@ -1,4 +1,4 @@
-/* reitos-shim: parent of kernels and keeper of their output (docs/internals/protocol.md). */
+/* reitos-shim: parent of kernels and keeper of their output (docs/internals/formats.md). */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

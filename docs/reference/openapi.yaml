@@ -29,7 +29,7 @@ components:
         kernel: {type: string, nullable: true, description: "the ID of a notebook's kernel"}
         host: {type: string, nullable: true, description: "where it last ran"}
         launcher: {type: string, nullable: true, description: "srun or mpirun, if that has started its `reitos run` as several tasks"}
-        state: {type: string, description: "see docs/reference/runs.md"}
+        state: {type: string, description: "see docs/reference/scripts.md"}
         pausing: {type: boolean, description: "whether it has accepted a request to pause"}
         pause_obstacle: {type: string, nullable: true, description: "why its last request to pause was refused or is delayed"}
         error: {type: string, nullable: true, description: "of a failed run"}
@@ -452,7 +452,7 @@ paths:
     get:
       summary: "Get a kernel's save status and leases without waking it"
       responses:
-        "200": {description: "managed (false, and nothing else, for an unknown kernel); state; keeps_state; input (the running cell's unanswered input(): {msg_id, session, cell_id, prompt, password}, or null); report (the status file of docs/internals/protocol.md, or null); versions ({lineage, version, branch, pending, failed}, or null without a connected process); empty_history (true if the notebook is known to have no versions); restorable ({version, saved, cause, cell} of the notebook's last interactive run, while this kernel has no version); leases and tenant (its entries from /reitos/api/devices), gpus and cores (the node's counts), or devices_error"}
+        "200": {description: "managed (false, and nothing else, for an unknown kernel); state; keeps_state; input (the running cell's unanswered input(): {msg_id, session, cell_id, prompt, password}, or null); report (the status file of docs/internals/formats.md, or null); versions ({lineage, version, branch, pending, failed}, or null without a connected process); empty_history (true if the notebook is known to have no versions); restorable ({version, saved, cause, cell} of the notebook's last interactive run, while this kernel has no version); leases and tenant (its entries from /reitos/api/devices), gpus and cores (the node's counts), or devices_error"}
   /reitos/api/overview:
     get:
       summary: "List all kernels, and the devices and leases of each reachable node"

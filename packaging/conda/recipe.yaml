@@ -1,4 +1,4 @@
-# Builds a conda package from this source tree; see docs/administration/packages.md.
+# Builds a conda package from this source tree; see docs/administration/operations.md.
 context:
   version: ${{ load_from_file("../../python/reitos/__init__.py") | split('__version__ = "') | last | split('"') | first }}
 

@@ -1,4 +1,4 @@
-# A cluster of REITOS nodes: docs/administration/cluster-deployment.md says what it needs (an image, etcd, the Secret
+# A cluster of REITOS nodes: docs/administration/clusters.md says what it needs (an image, etcd, the Secret
 # reitos-cluster, and the claim reitos-notebooks for a folder that all nodes share).
 apiVersion: v1
 kind: Service

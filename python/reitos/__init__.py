@@ -93,7 +93,7 @@ def sticky(setup=None, **options):
 
 
 def tune(objective, n_trials=None, **options):
-    """Runs an Optuna objective on sticky workers and returns the Optuna study. See docs/guides/tuning.md.
+    """Runs an Optuna objective on sticky workers and returns the Optuna study. See docs/tools/tuning.md.
 
         study = reitos.tune(objective, n_trials=200, spaces={"kernel": ["linear", "rbf"]},
                             workers={"gpu": {"gpu": 1}, "cpu": 4}, storage="study.db")
@@ -125,7 +125,7 @@ def tune(objective, n_trials=None, **options):
 def serve_bench(models, **options):
     """Measures the peak throughput and cost of sticky contexts within a latency SLA.
 
-    See docs/guides/serve-bench.md.
+    See docs/tools/serve-bench.md.
 
         reitos.serve_bench({"resnet": (context, classify, image)}, sla="100ms", price=0.35)
 
@@ -136,7 +136,10 @@ def serve_bench(models, **options):
 
 
 def load_ipython_extension(shell):
-    """`%load_ext reitos` saves the state of a kernel that REITOS did not start. See docs/guides/colab.md."""
+    """`%load_ext reitos` saves the state of a kernel that REITOS did not start.
+
+    See docs/guides/another-machine.md.
+    """
     from reitos.guest import extension
     extension.load(shell)
 

@@ -21,7 +21,7 @@ thread, some versions of OpenBLAS keep others that sleep.
 `--early-kernel` is like `--kernel`, but for a kernel that would have been forked if the zygote were ready.
 
 State: where the environment has REITOS_STATE, the package of this file's folder is put in place as
-`reitos` and attached to the shell before the kernel serves (docs/internals/protocol.md, "State channel").
+`reitos` and attached to the shell before the kernel serves (docs/internals/formats.md, "State channel").
 
 Words of --preload that begin with "-X" are options of the interpreter, not modules.
 Syntax of Python 3.8.

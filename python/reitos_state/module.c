@@ -752,7 +752,7 @@ static PyMethodDef methods[] = {
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT, .m_name = "reitos._state",
-    .m_doc = "A kernel's namespace as an image, and back (docs/internals/state-format.md).",
+    .m_doc = "A kernel's namespace as an image, and back (docs/internals/formats.md).",
     .m_size = -1, .m_methods = methods};
 
 PyMODINIT_FUNC PyInit__state(void);

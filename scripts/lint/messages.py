@@ -52,10 +52,11 @@ These lines have no code of their own in the metadata, although this page lists 
 - [Native types that are not known to be restored exactly](saved-objects.md#native-objects), and the other
   details of a restore
 - The lines of `%reitos status`, and errors of the operating system or the store that another message quotes
-- [The kernel cannot sleep](sleep.md#what-prevents-sleep), in `%reitos status`
-- [Stale](../guides/repeat.md#stale-cells-in-a-live-notebook), below a cell
-- [Received SIGTERM and Resuming inside cell](../guides/running-notebooks.md#resuming-a-run), from `reitos run`
-- The texts in [JupyterLab's status bar](../guides/jupyterlab-extension.md#status-item)
+- [The kernel cannot sleep](gpu-sharing.md#what-prevents-sleep), in `%reitos status`
+- [Stale](../tools/repeat.md#stale-cells-in-a-live-notebook), below a cell
+- [Received SIGTERM and Resuming inside cell](../guides/scripts.md#notebooks-from-the-command-line), from
+  `reitos run`
+- The texts in [JupyterLab's status bar](../guides/notebooks.md#the-status-bar)
 """
 
 

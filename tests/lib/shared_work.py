@@ -4,7 +4,7 @@ import random
 
 
 def write(path, seed, sessions, seconds):
-    """A CSV file of docs/guides/simulator.md: half of the cells take up to 3 s, the others up to 12."""
+    """A CSV file of docs/tools/simulator.md: half of the cells take up to 3 s, the others up to 12."""
     chance = random.Random(seed)
     with open(path, "w") as f:
         print("session,start_s,duration_s,gpus", file=f)

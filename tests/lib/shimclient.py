@@ -1,4 +1,4 @@
-"""A client of reitos-shim for tests: frames (src/common/wire/frame.h), operations (docs/internals/protocol.md),
+"""A client of reitos-shim for tests: frames (src/common/wire/frame.h), operations (docs/internals/formats.md),
 and a reader of journals (src/kernels/journal/journal.h). Written from the documents, not from the C code."""
 
 import json

@@ -1,4 +1,4 @@
-"""A kernel process as the daemon sees it on the state channel (docs/internals/protocol.md): for tests that
+"""A kernel process as the daemon sees it on the state channel (docs/internals/formats.md): for tests that
 need to say what a real kernel never would."""
 
 import array

@@ -1,6 +1,6 @@
 """Run the cases and compare them with reference values: validate.py [NAME...]
 
-docs/guides/les-validation.md gives the source of each reference.
+tools/les/README.md gives the source of each reference.
 """
 
 import argparse

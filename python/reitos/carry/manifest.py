@@ -1,4 +1,4 @@
-"""The list of a version's files and packages, as JSON text (docs/internals/state-format.md)."""
+"""The list of a version's files and packages, as JSON text (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

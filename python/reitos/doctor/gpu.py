@@ -1,4 +1,4 @@
-"""Runs the GPU checks of docs/administration/doctor.md. This process never loads the driver itself.
+"""Runs the GPU checks of docs/administration/operations.md. This process never loads the driver itself.
 
 It prints one JSON object per check, as soon as that finishes, with a redacted copy in `public`. The last line
 has the verdicts. A check's processes stop with it, also if this process is interrupted or loses its parent.

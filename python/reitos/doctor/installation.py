@@ -1,4 +1,7 @@
-"""Checks that Jupyter finds REITOS, and that a kernel survives SIGKILL. See docs/administration/doctor.md."""
+"""Checks that Jupyter finds REITOS, and that a kernel survives SIGKILL.
+
+See docs/administration/operations.md.
+"""
 
 import json
 import os

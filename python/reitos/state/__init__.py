@@ -3,7 +3,7 @@
     report = save(namespace, fd)     # fd: a file or memfd that is written from its start
     report = load(fd, namespace)     # in another process
 
-Both report, for each name, ("exact", None) or ("missing", why). docs/internals/state-format.md, "Image",
+Both report, for each name, ("exact", None) or ("missing", why). docs/internals/formats.md, "Image",
 describes what is in the file. Restoring runs no code of the notebook and opens no file for writing.
 """
 

@@ -4,7 +4,7 @@
  * or refuses the edit. An edited earlier cell normally runs again, with all that follow. It is
  * instead a *correction* if it only defines functions and classes, the user accepts changed code,
  * and the unfinished cell has a savepoint. Its versions keep the old source, so the output notebook
- * lists the corrections for later runs (docs/internals/run-formats.md). A correction that never
+ * lists the corrections for later runs (docs/internals/formats.md). A correction that never
  * reached its savepoint is dropped, and its cell runs again. No I/O. */
 #ifndef REITOS_CLI_RESUME_PLAN_H
 #define REITOS_CLI_RESUME_PLAN_H

@@ -2,7 +2,7 @@
  *
  * Each folder is a chunk: its entries by name, each with a reference to what it holds (the bytes of
  * a file, the target of a link, another folder). Equal folders are equal chunks: what has not
- * changed is neither read, nor compared, nor copied. docs/internals/state-format.md has the bytes.
+ * changed is neither read, nor compared, nor copied. docs/internals/formats.md has the bytes.
  *
  * Three folders make one: `base`, which both sides began with; `mine`, on this disk; `theirs`. What
  * only one side has changed is taken from it. Where both have changed a file, theirs stays under

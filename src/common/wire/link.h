@@ -2,7 +2,7 @@
  *
  * Both ends show a certificate of the same authority and speak TLS 1.3; a peer is known by the name
  * in its certificate. A node's key file holds, in PEM, its private key, its certificate and that of
- * the authority (docs/administration/cluster.md, "Keys and certificates").
+ * the authority (docs/administration/clusters.md, "Keys and certificates").
  *
  * Loop thread only. A link lives from link_dial(), or the listener's callback, until `closed` was
  * called or link_close(); no callback follows then. Callbacks may close the link.

@@ -1,4 +1,4 @@
-/* Zygotes and the kernels that they make ahead (docs/internals/protocol.md, "Shim and zygote").
+/* Zygotes and the kernels that they make ahead (docs/internals/formats.md, "Shim and zygote").
  *
  * A zygote is keyed by Python interpreter and preload list. Until it is ready, its callers spawn
  * kernels. So that it does not compete with the first one, it starts a moment after that kernel is

@@ -1,4 +1,4 @@
-/* The codes that accompany failures and notices on the state channel (docs/internals/protocol.md).
+/* The codes that accompany failures and notices on the state channel (docs/internals/formats.md).
  * Kernels act on these, and only display the text. A released code never changes; kernels list
  * them in state/daemon/codes.py. */
 #ifndef REITOS_HISTORY_STATECODES_H

@@ -1,5 +1,5 @@
 /* The witnesses of savepoints in the metadata store, from where a mirror takes them to other
- * machines (docs/internals/state-format.md, "Witnesses"). Their text is opaque here.
+ * machines (docs/internals/formats.md, "Witnesses"). Their text is opaque here.
  *
  *   witness/<lineage>/<log>  {text}; <log> is the name of the savepoint's undo log
  *   lineage/<lineage>        `witnessed`: {log: the savepoint's name in `autosaves`}

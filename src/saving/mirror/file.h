@@ -1,5 +1,5 @@
 /* The names of a mirror's files, and listings of them.
- * docs/internals/state-format.md, "Mirror", specifies them. Pure functions; any thread.
+ * docs/internals/formats.md, "Mirror", specifies them. Pure functions; any thread.
  */
 #ifndef REITOS_MIRROR_FILE_H
 #define REITOS_MIRROR_FILE_H

@@ -2,7 +2,7 @@
  *
  * Each record carries the writer and stamp of its last change, and `seen` is a version vector. A
  * record that a manifest has seen and does not contain was deleted, so no tombstones are needed.
- * docs/internals/state-format.md, "Mirror", specifies the file. Pure functions; any thread.
+ * docs/internals/formats.md, "Mirror", specifies the file. Pure functions; any thread.
  */
 #ifndef REITOS_MIRROR_MANIFEST_H
 #define REITOS_MIRROR_MANIFEST_H

@@ -1,6 +1,6 @@
 /* A mirror pack: an immutable file of chunks that starts with its index, so that a new machine
  * reads one range per pack and truncation loses only the last chunks.
- * docs/internals/state-format.md, "Mirror", specifies it. Any thread; no state.
+ * docs/internals/formats.md, "Mirror", specifies it. Any thread; no state.
  */
 #ifndef REITOS_MIRROR_MPACK_H
 #define REITOS_MIRROR_MPACK_H

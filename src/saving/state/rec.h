@@ -3,7 +3,7 @@
  * A record is an operation byte, operands, and then its children, which are records themselves.
  * `state_rec_read` reads the head of one record within given bytes and says how many children
  * follow, so a whole segment is walked without a stack: it ends when no child is missing any more.
- * docs/internals/state-format.md, "Image", specifies the bytes. Nothing here allocates; any thread.
+ * docs/internals/formats.md, "Image", specifies the bytes. Nothing here allocates; any thread.
  */
 #ifndef REITOS_STATE_REC_H
 #define REITOS_STATE_REC_H

@@ -1,6 +1,6 @@
 /* A reference is a chunk that stands for up to 128 consecutive pieces of a buffer which a model
  * file holds. It has their offset and digests, and refers to a chunk that describes the file
- * (docs/internals/state-format.md, "References"). Internal to the state tree. Any thread.
+ * (docs/internals/formats.md, "References"). Internal to the state tree. Any thread.
  */
 #ifndef REITOS_STATE_REFERENCE_H
 #define REITOS_STATE_REFERENCE_H

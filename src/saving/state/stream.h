@@ -1,4 +1,4 @@
-/* Stores the buffer data that a kernel streams ahead of an image (docs/internals/protocol.md).
+/* Stores the buffer data that a kernel streams ahead of an image (docs/internals/formats.md).
  *
  * A stream is a sequence of frames: an 8-byte length, then that many bytes. A length of zero ends
  * it. Each frame is cut into pieces, which are numbered from 0 across frames. The image then refers

@@ -17,7 +17,7 @@
  *
  * Errors: those of the store. ERR_UNSUPPORTED: a tree of a newer format. ERR_PARSE, ERR_IO,
  * ERR_NOT_FOUND: root or all pages cannot be read.
- * Any thread; calls block on the disk. docs/internals/state-format.md, "Tree", specifies the
+ * Any thread; calls block on the disk. docs/internals/formats.md, "Tree", specifies the
  * chunks.
  */
 #ifndef REITOS_STATE_TREE_H

@@ -1,7 +1,7 @@
 /* The record of a version: what a cell was and did, beside the tree of the state that it left.
  *
  * A record is one chunk: a JSON object as payload, the tree (state/tree.h) as its first and only
- * reference. docs/internals/state-format.md, "Version", specifies the fields. Which version comes
+ * reference. docs/internals/formats.md, "Version", specifies the fields. Which version comes
  * after which is not in it but in the control records (history/lineage.h). Any thread; calls block
  * on the disk.
  */

@@ -1,5 +1,5 @@
 /* Packs: files of records that are only ever appended to, and their index files. Internal to the
- * store. The formats are specified in docs/internals/state-format.md, "Packs".
+ * store. The formats are specified in docs/internals/formats.md, "Packs".
  *
  * A chunk record holds one body (count of references, references, payload), raw or compressed. A
  * run record holds pieces of large buffers: a table of ids and checksums, then the pieces, each at

@@ -28,7 +28,7 @@
  * ERR_UNSUPPORTED: a newer format.
  *
  * Any thread. Calls block on the disk. The format on disk is specified in
- * docs/internals/state-format.md.
+ * docs/internals/formats.md.
  */
 #ifndef REITOS_STORE_STORE_H
 #define REITOS_STORE_STORE_H

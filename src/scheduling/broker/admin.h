@@ -1,4 +1,4 @@
-/* The broker's side of `reitos admin`; docs/administration/admin.md describes the behaviour.
+/* The broker's side of `reitos admin`; docs/administration/lab-server.md describes the behaviour.
  * Private to this folder; loop thread only. */
 #ifndef REITOS_BROKER_ADMIN_H
 #define REITOS_BROKER_ADMIN_H

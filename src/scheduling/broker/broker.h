@@ -1,5 +1,5 @@
 /* The broker: one queue for the devices and cores of a host, shared by the shims of all users.
- * Clients are untrusted; see docs/administration/broker.md. Loop thread only. */
+ * Clients are untrusted; see docs/administration/lab-server.md. Loop thread only. */
 #ifndef REITOS_BROKER_BROKER_H
 #define REITOS_BROKER_BROKER_H
 

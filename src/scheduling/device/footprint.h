@@ -1,5 +1,5 @@
 /* What a cell or script has consumed, with or without a lease, and the energy that this implies.
- * docs/administration/usage.md names the sources of the model. Any thread. */
+ * docs/administration/operations.md names the sources of the model. Any thread. */
 #ifndef REITOS_DEVICE_FOOTPRINT_H
 #define REITOS_DEVICE_FOOTPRINT_H
 

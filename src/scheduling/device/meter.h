@@ -11,7 +11,7 @@
  *
  * Devices have a counter of their own, processors RAPL (root only, and seldom in a virtual
  * machine): what these say is `measured`. The rest is modelled by utilisation, between idle and
- * busy watts (below; docs/administration/usage.md has their sources). Simulated devices draw
+ * busy watts (below; docs/administration/operations.md has their sources). Simulated devices draw
  * nothing. While a counter cannot be read or does not advance, the model replaces it.
  *
  * Whose they are:

@@ -1,4 +1,4 @@
-/* What the usage log shows to have been saved. docs/administration/usage.md states the method.
+/* What the usage log shows to have been saved. docs/administration/operations.md states the method.
  *
  * Released device time lies between two consecutive leases of one kernel, which prove that the
  * kernel lived and had no device meanwhile. Nothing counts before its first lease or after its

@@ -6,7 +6,7 @@ sched_lib = static_library('sched', 'choose.c', 'forecast.c', 'groups.c', 'headr
   c_args: cc.get_supported_arguments('-fno-semantic-interposition')) # lets the planner's small calls be inlined
 sched = declare_dependency(link_with: sched_lib, dependencies: base)
 
-# For other programs; see docs/reference/scheduler-library.md.
+# For other programs; see docs/administration/operations.md.
 sched_map = meson.current_source_dir() / 'sched.map'
 if package == 'wheel' # for lab 3; a wheel cannot hold the symbolic links of a versioned library
   shared_library('reitos-sched', link_whole: sched_lib, dependencies: base, link_depends: sched_map,

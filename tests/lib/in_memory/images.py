@@ -1,4 +1,4 @@
-"""Splits an image into its segments, and joins them again (docs/internals/state-format.md).
+"""Splits an image into its segments, and joins them again (docs/internals/formats.md).
 
 A *state* is a dict of segments by name, where the ambient state is named None. Buffers are not supported, so a
 program's arrays must stay below 1 MiB.

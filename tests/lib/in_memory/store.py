@@ -1,6 +1,6 @@
 """A mock of the daemon's store, which keeps one history in memory and serves one process at a time.
 
-It speaks the state channel of docs/internals/protocol.md, and answers as src/saving/history/stateask.c does. It
+It speaks the state channel of docs/internals/formats.md, and answers as src/saving/history/stateask.c does. It
 never prunes or coalesces, and has no timeline. A query that it does not know raises an error in the test.
 """
 

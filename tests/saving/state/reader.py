@@ -1,4 +1,4 @@
-"""A second reader of images, written from docs/internals/state-format.md alone."""
+"""A second reader of images, written from docs/internals/formats.md alone."""
 
 import struct
 

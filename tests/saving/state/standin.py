@@ -1,4 +1,4 @@
-"""Stands for the daemon at its end of the state channel (docs/internals/protocol.md): a double for tests of the
+"""Stands for the daemon at its end of the state channel (docs/internals/formats.md): a double for tests of the
 kernel's end, which keeps images in memory and can be told to fail, to be silent and to go away."""
 
 import contextlib

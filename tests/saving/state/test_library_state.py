@@ -331,7 +331,8 @@ def test_closed_handles_block_nothing(round_trip):
         """)
     assert saved["missing"] == loaded["missing"] == {}
     (note,) = loaded["notes"]
-    named = set(note.removeprefix("Closed handles were restored as unusable objects in: ").rstrip(".").split(", "))
+    names = note.removeprefix("Closed handles were restored as unusable objects in: ")
+    named = set(names.rstrip(".").split(", "))
     assert named >= {"database", "pool", "mapped"} and named.isdisjoint({"f", "buffer", "thread", "exhausted"})
 
 

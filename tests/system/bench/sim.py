@@ -1,7 +1,7 @@
 """`scripts/bench.sh sim`: a month of interactive training under each scheduling policy, and how fast that goes.
 
 Writes build/bench-sim.json, build/bench-sim.md and build/bench-sim_speed.md. The trace
-is not part of the repository; docs/guides/simulator.md says where it comes from."""
+is not part of the repository; docs/tools/simulator.md says where it comes from."""
 
 import argparse
 import csv
@@ -163,7 +163,7 @@ def main():
     parser.add_argument("--month-only", action="store_true", help="only the tables for 48 hosts")
     args, _ = parser.parse_known_args()
     if not args.trace.exists():
-        sys.exit(f"bench: there is no trace {args.trace}; docs/guides/simulator.md says where it comes from")
+        sys.exit(f"bench: there is no trace {args.trace}; docs/tools/simulator.md says where it comes from")
     month = run_month(args.trace)
     print(month_summary(month), end="\n\n")
     if not args.no_docs:

@@ -3,7 +3,7 @@
  *
  * tools/compare/python/reitos/repro does the work in the kernel, in a step before the first cell
  * and after each one. This module keeps its replies in the notebook's metadata.reitos.record, which
- * docs/internals/run-formats.md specifies. One thread.
+ * docs/internals/formats.md specifies. One thread.
  */
 #ifndef REITOS_CLI_RECORDER_H
 #define REITOS_CLI_RECORDER_H

@@ -20,7 +20,7 @@ struct recorded_run {
     size_t ncells;
 };
 
-/* Sets *ret to a new report, as docs/internals/run-formats.md specifies it. ERR_TOO_LARGE. */
+/* Sets *ret to a new report, as docs/internals/formats.md specifies it. ERR_TOO_LARGE. */
 int runs_compare(const struct recorded_run runs[2], const struct value_diff_options *options,
                  json_t **ret, struct err *e) WARN_UNUSED;
 

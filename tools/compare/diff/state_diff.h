@@ -21,7 +21,7 @@ struct state_diff_side {
 };
 
 /* Sets *ret to a new object with the fields `status`, `differing_variables`, `max_relative`,
- * `differences` and `unlisted` of a cell in docs/internals/run-formats.md. Errors are those of
+ * `differences` and `unlisted` of a cell in docs/internals/formats.md. Errors are those of
  * graph_open(). */
 int state_diff_next(struct state_diff *d, const struct state_diff_side sides[2], json_t **ret,
                     struct err *e) WARN_UNUSED;

@@ -24,7 +24,7 @@ struct value_diff_options {
 bool value_diff_is_ignored(const struct value_diff_options *options, const char *path);
 
 /* Returns a new object:
- *   differences   as in docs/internals/run-formats.md, each with an `identity` that is the same in
+ *   differences   as in docs/internals/formats.md, each with an `identity` that is the same in
  *                 all variables that share the object. Those beyond the tolerance are preferred.
  *   incidental    likewise, with a `reason`: some of those that do not count (incidental.h)
  *   count         of all differences, listed or not

@@ -1,5 +1,5 @@
 /* A pool of devices in a fabric, which are attached to this host on request; see
- * docs/administration/pools.md. Loop thread only. Requests run one at a time, and calls to the
+ * docs/tools/pools.md. Loop thread only. Requests run one at a time, and calls to the
  * fabric run in the thread pool.
  *
  * Invariants: a claim is in the journal before the fabric is asked to attach its device, and is

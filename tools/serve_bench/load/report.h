@@ -1,5 +1,5 @@
 /* Costs, sharing gains and the cheapest placement, derived from measured peaks.
- * docs/guides/serve-bench.md defines the formulas and fields. Pure; any thread. */
+ * docs/tools/serve-bench.md defines the formulas and fields. Pure; any thread. */
 #ifndef REITOS_SERVING_REPORT_H
 #define REITOS_SERVING_REPORT_H
 

@@ -1,5 +1,5 @@
 /* Decides whether a finished run shows, with 95% confidence, that an SLA is met or violated.
- * docs/guides/serve-bench.md states the tests. Pure; any thread. */
+ * docs/tools/serve-bench.md states the tests. Pure; any thread. */
 #ifndef REITOS_SERVING_VERDICT_H
 #define REITOS_SERVING_VERDICT_H
 

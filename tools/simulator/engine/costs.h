@@ -1,6 +1,6 @@
 /* What the simulator assumes about a cell: how it can be preempted, how large its state is, and how
  * long each action takes. Pure functions; times are microseconds and sizes are bytes.
- * docs/guides/simulator.md says which defaults are measured and which are assumed. */
+ * docs/tools/simulator.md says which defaults are measured and which are assumed. */
 #ifndef REITOS_SIM_COSTS_H
 #define REITOS_SIM_COSTS_H
 

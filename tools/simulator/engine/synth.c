@@ -1,5 +1,5 @@
 /* Made-up work. Quantities are drawn from quantiles that were measured on a month of interactive
- * training (see docs/guides/simulator.md); between two of them they are spread evenly, so that no
+ * training (see docs/tools/simulator.md); between two of them they are spread evenly, so that no
  * function of a mathematical library, which may differ between machines, is needed. */
 #include <string.h>
 

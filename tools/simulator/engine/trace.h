@@ -1,6 +1,6 @@
 /* Work to be simulated: sessions of cells that run one after the other, recorded or made up.
  *
- * A recorded trace is a CSV file, recognized by its columns: docs/guides/simulator.md describes the
+ * A recorded trace is a CSV file, recognized by its columns: docs/tools/simulator.md describes the
  * formats.
  */
 #ifndef REITOS_SIM_TRACE_H

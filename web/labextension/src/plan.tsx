@@ -1,4 +1,4 @@
-/** Shows the changes with which a cell would continue. The kernel makes the plan (docs/internals/protocol.md). */
+/** Shows the changes with which a cell would continue. The kernel makes the plan (docs/internals/formats.md). */
 import type { KernelMessage } from '@jupyterlab/services';
 import React from 'react';
 

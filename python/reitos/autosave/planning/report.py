@@ -1,4 +1,4 @@
-"""Describes a plan to people and to programs. docs/internals/protocol.md has the JSON."""
+"""Describes a plan to people and to programs. docs/internals/formats.md has the JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a savepoint says about itself, and the stored form of that (docs/internals/state-format.md).
+"""What a savepoint says about itself, and the stored form of that (docs/internals/formats.md).
 
 `Details` is the field `autosave` of a savepoint's version, so it is known without loading anything.
 `SavedCell` is in its image. The parts of that which describe files and inputs are in files/stored.py.

@@ -1,4 +1,4 @@
-"""The part of a version's record that makes it the result of a command (docs/internals/state-format.md)."""
+"""The part of a version's record that makes it the result of a command (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the table of contents of a state image (docs/internals/state-format.md)."""
+"""Reads the table of contents of a state image (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

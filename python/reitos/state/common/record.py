@@ -1,4 +1,4 @@
-"""What a version tells of its cell: a part of its record (docs/internals/state-format.md)."""
+"""What a version tells of its cell: a part of its record (docs/internals/formats.md)."""
 
 import datetime
 import time

@@ -1,4 +1,4 @@
-"""The transport of the state channel (docs/internals/protocol.md): packets of JSON, and files beside them.
+"""The transport of the state channel (docs/internals/formats.md): packets of JSON, and files beside them.
 
 Nothing here waits without a deadline, and nothing trusts a descriptor's number: code of the notebook
 may have closed it and opened something else.

@@ -1,6 +1,6 @@
 """The kernel's connection to the daemon: made, and made anew when it is lost.
 
-See docs/internals/protocol.md."""
+See docs/internals/formats.md."""
 
 import errno
 import os

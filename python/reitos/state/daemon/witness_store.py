@@ -3,7 +3,7 @@
 A witness is named after its savepoint's undo log, because the savepoint may have no version yet. It is sent in
 one packet, which is not answered. If the store is away or behind, the packet is dropped: a later one has the
 whole text again, and a run without a witness still continues. A store whose welcome does not offer `witnesses`
-is sent nothing, since it would end the connection. See docs/internals/protocol.md.
+is sent nothing, since it would end the connection. See docs/internals/formats.md.
 """
 
 from __future__ import annotations

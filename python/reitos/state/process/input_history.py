@@ -2,7 +2,7 @@
 
 Recent inputs are a list, which every save encodes. Older inputs are appended to an archive: a buffer
 large enough that a save writes only its changed pieces. src/saving/state/forget_inputs.c also reads the
-archive; docs/internals/state-format.md specifies it.
+archive; docs/internals/formats.md specifies it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Changes to what libraries hold in their modules and classes (baseline.py), as entries of an image.
 
 An entry is saved like a variable, so it shares objects with variables, and one that cannot be saved is reported
-and prevents sleep. Its value is (module, path, operation, *arguments); docs/internals/state-format.md
+and prevents sleep. Its value is (module, path, operation, *arguments); docs/internals/formats.md
 lists them.
 """
 

@@ -1,4 +1,4 @@
-/* reitos export: writes a version as one self-contained image (docs/internals/state-format.md). */
+/* reitos export: writes a version as one self-contained image (docs/internals/formats.md). */
 #include <string.h>
 #include <sys/stat.h>
 

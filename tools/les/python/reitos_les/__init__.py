@@ -1,4 +1,4 @@
-"""Atmospheric large-eddy simulation; see docs/guides/les.md."""
+"""Atmospheric large-eddy simulation; see docs/tools/les.md."""
 
 import ctypes
 import hashlib

@@ -1,4 +1,4 @@
-/* Checkpoints in a libreitos-store; docs/guides/les.md specifies the format. One thread, on rank 0.
+/* Checkpoints in a libreitos-store; docs/tools/les.md specifies the format. One thread, on rank 0.
  * Errors are those of the store, ERR_CONFLICT for another configuration and ERR_IO for damage. */
 #ifndef LES_CLI_CHECKPOINT_H
 #define LES_CLI_CHECKPOINT_H

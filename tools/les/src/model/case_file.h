@@ -1,4 +1,4 @@
-/* A case that a text file defines; docs/guides/les.md specifies the format. Any thread. */
+/* A case that a text file defines; docs/tools/les.md specifies the format. Any thread. */
 #ifndef LES_MODEL_CASE_FILE_H
 #define LES_MODEL_CASE_FILE_H
 

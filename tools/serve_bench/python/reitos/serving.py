@@ -1,4 +1,4 @@
-"""reitos.serve_bench(): runs `reitos serve-bench` against sticky contexts. See docs/guides/serve-bench.md."""
+"""reitos.serve_bench(): runs `reitos serve-bench` against sticky contexts. See docs/tools/serve-bench.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A run's data order: gzip-compressed JSON lines (docs/internals/run-formats.md)."""
+"""A run's data order: gzip-compressed JSON lines (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Attaches GPUs and NVMe drives from a composable fabric to this host; see docs/administration/pools.md.
+"""Attaches GPUs and NVMe drives from a composable fabric to this host; see docs/tools/pools.md.
 
 The functions match the actions of `reitos pool`, return what it prints with `-o json`, and raise PoolError.
 `broker` is the broker's socket; the default is that of the kernel, or REITOS_BROKER.

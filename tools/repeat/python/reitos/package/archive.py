@@ -1,4 +1,4 @@
-"""A package (docs/internals/run-formats.md): a notebook, and a ZIP file whose digest is in its metadata."""
+"""A package (docs/internals/formats.md): a notebook, and a ZIP file whose digest is in its metadata."""
 
 from __future__ import annotations
 

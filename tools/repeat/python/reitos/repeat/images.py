@@ -1,4 +1,4 @@
-"""Saves groups of variables as state images (docs/internals/state-format.md) and identifies them by content."""
+"""Saves groups of variables as state images (docs/internals/formats.md) and identifies them by content."""
 
 from __future__ import annotations
 

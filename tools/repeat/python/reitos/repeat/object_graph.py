@@ -1,4 +1,4 @@
-"""Reads a state image (docs/internals/state-format.md) as a graph of objects that depends only on their values.
+"""Reads a state image (docs/internals/formats.md) as a graph of objects that depends only on their values.
 
 An image's bytes also show which strings are interned or shared, which variable was written first, and where
 Python has put a class's special attributes. All of these change when a value is restored, and the graph has

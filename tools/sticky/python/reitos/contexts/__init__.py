@@ -1,6 +1,6 @@
 """Sticky contexts: executors whose workers build some state once and keep it between calls.
 
-reitos.sticky() creates one; see docs/guides/sticky-contexts.md. context.py is the executor. It hands calls to
+reitos.sticky() creates one; see docs/tools/sticky-contexts.md. context.py is the executor. It hands calls to
 local.py, which owns a dispatcher (tools/sticky/dispatcher) and its workers (worker.py), or to dask_backend.py,
 which runs local.py inside each Dask worker.
 """

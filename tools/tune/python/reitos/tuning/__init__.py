@@ -1,4 +1,4 @@
-"""Hardware-aware hyperparameter search on Optuna and sticky contexts; see docs/guides/tuning.md.
+"""Hardware-aware hyperparameter search on Optuna and sticky contexts; see docs/tools/tuning.md.
 
 tune.py checks the arguments, and search.py starts the workers. coordinator.py owns the study, and asks
 scheduler.py which new trial a free worker should run. In a worker, objective.py runs it on remote_trial.py,
