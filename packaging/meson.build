@@ -41,7 +41,7 @@ tutorials_dir = copied_dir / 'tutorials'
 install_data('../examples/tour.ipynb', '../examples/tour_colleague.py', '../examples/gpu-sharing.ipynb',
   install_dir: tutorials_dir)
 foreach lab : ['1-checkpointing', '2-failover', '3-scheduling', '4-oversubscription', '5-energy-and-carbon',
-               '6-reproducibility']
+               '6-reproducibility', '7-train-crash-continue']
   install_data('../docs/labs' / lab + '.ipynb', install_dir: tutorials_dir / 'labs')
 endforeach
 install_data('../docs/labs/README.md', install_dir: tutorials_dir / 'labs')

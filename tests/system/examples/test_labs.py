@@ -3,15 +3,19 @@
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 
 import nbformat
 import pytest
 
 from cli import BUILD, REPO, Cli, code, text_of
-from waiting import scaled
+from live_notebook import Notebook
+from simulated_sleep import ENVIRONMENT, with_simulated_sleep
+from waiting import scaled, wait_until
 
 LABS = REPO / "docs/labs"
+CRASHING_LAB = "7-train-crash-continue"  # it kills its own kernel, so `reitos run` cannot run it
 # What the experiments must show for the text to be true.
 OBSERVATIONS = {
     "1-checkpointing": ["without savepoints: 0", "with savepoints: 6"],
@@ -20,6 +24,14 @@ OBSERVATIONS = {
     "4-oversubscription": ["reserve"],
     "5-energy-and-carbon": ["Norway"],
     "6-reproducibility": ["distinct results: 1", "bitwise equal: False"],
+    CRASHING_LAB: [
+        "Continuing at the end of epoch",
+        "Verified: ",
+        "Epochs trained: 20",
+        "The same scores as without a crash: True",
+        "(modelled)",
+        "1000 neurons: 9",
+    ],
 }
 
 
@@ -28,15 +40,8 @@ def marks_for(name):
     return ([] if quick else [pytest.mark.extended]) + ([pytest.mark.serial] if cluster else [])
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(p.stem, marks=marks_for(p.stem))
-        for p in sorted(LABS.glob("[0-9]-*.ipynb"))
-        if not p.match("*.out.ipynb")
-    ],
-)
-def test_lab(name):
+def read_cells(name):
+    """Returns the code cells. After each check come the exercise's solution, and that check again."""
     lab = nbformat.read(LABS / f"{name}.ipynb", 4)
     nbformat.validate(lab)
     cells = []
@@ -45,18 +50,73 @@ def test_lab(name):
             cells.append(code(cell.source, cell.metadata.get("tags")))
         elif solution := re.search(r"<summary>Solution.*```python\n(.*?)```", cell.source, re.S):
             cells += [code(solution[1]), code(cells[-1]["source"], ["solved"])]
-    with contextlib.closing(Cli()) as cli:
-        cli("run", cli.notebook("lab.ipynb", *cells, minor=4), "--cwd", LABS, timeout=scaled(170))
-        cells = cli.read("lab.out.ipynb")["cells"]
+    return cells
+
+
+def has_tag(cell, tag):
+    return tag in cell["metadata"].get("tags", [])
+
+
+def check_outputs(name, cells, texts):
     unsolved, solved = (
-        [text_of(cell) for cell in cells if tag in cell["metadata"].get("tags", [])]
+        [text for cell, text in zip(cells, texts, strict=True) if has_tag(cell, tag)]
         for tag in ("check", "solved")
     )
     assert len(unsolved) == len(solved) >= 3
     assert all("Not yet" in text for text in unsolved), unsolved
     assert all("Correct" in text and "Not yet" not in text for text in solved), solved
     for observation in OBSERVATIONS[name]:
-        assert observation in "".join(map(text_of, cells))
+        assert observation in "".join(texts)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(p.stem, marks=marks_for(p.stem))
+        for p in sorted(LABS.glob("[0-9]-*.ipynb"))
+        if not p.match("*.out.ipynb") and p.stem != CRASHING_LAB
+    ],
+)
+def test_lab(name):
+    with contextlib.closing(Cli()) as cli:
+        lab = cli.notebook("lab.ipynb", *read_cells(name), minor=4)
+        cli("run", lab, "--cwd", LABS, timeout=scaled(170))
+        cells = cli.read("lab.out.ipynb")["cells"]
+    check_outputs(name, cells, [text_of(cell) for cell in cells])
+
+
+def run_as_pupil(notebook, cell, cell_id):
+    """Runs one cell, and returns its output and notices."""
+
+    def has_recovered():
+        status = notebook.server.api("GET", f"reitos/api/kernels/{notebook.kid}/status").json()
+        return (status["report"] or {}).get("recovery")
+
+    crashes = has_tag(cell, "crashes")
+    result = notebook.run(cell["source"], "error" if crashes else "ok", cell_id=cell_id, timeout=scaled(170))
+    if crashes:
+        assert result.reply["ename"] == "KernelDied"
+        wait_until(has_recovered, "the recovery")
+    return result.text + notebook.shown(result)
+
+
+@pytest.mark.parametrize("clock", ["simulated", pytest.param("real", marks=pytest.mark.extended)])
+def test_crashing_lab(daemon_factory, clock):
+    """The server has its default options. With the real clock, the lab runs exactly as written."""
+    cells = read_cells(CRASHING_LAB)
+    if clock == "simulated":
+        for cell in cells:
+            if has_tag(cell, "crashes"):
+                cell["source"] = with_simulated_sleep(cell["source"], None)
+            kill = "__import__('autosave_cues').kill_now()"  # first waits until the savepoint is stored
+            cell["source"] = cell["source"].replace("os.kill(this_python, 9)", kill)
+    daemon = daemon_factory(env=ENVIRONMENT)
+    shutil.copytree(LABS / "labkit", f"{daemon.root}/labkit")
+    sources = [nbformat.v4.new_code_cell(cell["source"]) for cell in cells]
+    nbformat.write(nbformat.v4.new_notebook(cells=sources), f"{daemon.root}/lab.ipynb")
+    notebook = Notebook(daemon, "lab.ipynb", create=False)
+    texts = [run_as_pupil(notebook, cell, saved.id) for cell, saved in zip(cells, sources, strict=True)]
+    check_outputs(CRASHING_LAB, cells, texts)
 
 
 def test_custom_policy_builds_against_the_installed_scheduler(tmp_path):

@@ -23,6 +23,7 @@ from tour import check_tour
 from waiting import DEADLINE, scaled, wait_until
 
 pytestmark = pytest.mark.timeout(1800)  # a cold compiler cache on a busy machine
+LAB_NAMES = {path.name for path in REPO.glob("docs/labs/[0-9]-*.ipynb") if not path.match("*.out.ipynb")}
 GLIBC_OR_DRIVER = re.compile(r"(ld-linux.*|lib(c|m|dl|rt|pthread|resolv|nss_\w+|nvidia.*|cuda))\.so")
 
 
@@ -161,6 +162,7 @@ def test_wheel_tag_and_licenses(dist, tmp_path):
 def run_lab(user, name):
     """Runs a copy of an installed lab, and returns its output."""
     labs = shutil.copytree(user.prefix / "share/reitos/tutorials/labs", user.work / "labs", dirs_exist_ok=True)
+    assert {path.name for path in labs.glob("[0-9]-*.ipynb")} >= LAB_NAMES
     user("run", labs / f"{name}.ipynb", timeout=scaled(600))
     return "".join(text_of(cell) for cell in user.read(f"labs/{name}.out.ipynb")["cells"] if "outputs" in cell)
 
