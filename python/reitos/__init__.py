@@ -16,8 +16,8 @@ def savepoint(wait=60.0):
     """
     from reitos.kernel import current
     if current.keeper is None:
-        raise RuntimeError("no state is kept in this process; select the kernel Python 3 (REITOS), "
-                           "or run `%load_ext reitos`")
+        raise RuntimeError("no state is kept in this process; run `reitos kernelspec protect` and start a new "
+                           "kernel, or run `%load_ext reitos`")
     return current.keeper.saver.savepoint(wait)
 
 

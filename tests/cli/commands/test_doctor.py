@@ -193,7 +193,7 @@ def test_report_has_no_paths_or_device_ids(cli):
 def test_report(cli):
     attach_gpus(cli)
     done = cli("doctor", "--gpu", "--check", "driver")
-    assert "Wrote reitos-gpu-report.json" in done.err and done.out.endswith("reitos up --lend-gpus\n")
+    assert "Wrote reitos-gpu-report.json" in done.err and done.out.endswith("lend-gpus = on\n")
     report = json.loads((cli.work / "reitos-gpu-report.json").read_text())
     assert report["version"] in cli("version").out
     assert report["checks"][-1]["details"]["system"]["driver_version"] == "595.0.0"

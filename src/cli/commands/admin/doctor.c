@@ -239,7 +239,8 @@ static int finish(const struct doctor *d, struct err *e)
         fprintf(stderr, "No report was written: %s. Select a file with --report.\n", optional.msg);
     }
     if (cli_given(c, "gpu") && !c->json && !d->failed)
-        puts("\nTo turn GPU sharing on, start the server with: reitos up --lend-gpus");
+        puts("\nTo turn GPU sharing on, add this to ~/.config/reitos/reitos.ini, below [reitos]: "
+             "lend-gpus = on");
     return d->failed;
 }
 

@@ -55,7 +55,8 @@ static int run_exec(struct cli *c, struct err *e)
     if (!installed && json_get_bool(answer, "unavailable", 0))
         return err_set(e, ERR_UNAVAILABLE, "%s", json_get_str(answer, "fault", ""));
     if (!gate && !*c->conf.broker)
-        return err_set(e, ERR_UNAVAILABLE, "no GPU queue runs for %s; start reitosd --lend-gpus",
+        return err_set(e, ERR_UNAVAILABLE,
+                       "no GPU queue runs for %s; set lend-gpus, and start a kernel or reitosd",
                        c->conf.data);
     if (!gate || !installed)
         return err_set(e, ERR_UNAVAILABLE, "this host has no usable GPU; run reitos doctor --gpu");
