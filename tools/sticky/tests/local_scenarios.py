@@ -211,7 +211,7 @@ def check_bad_options():
         reitos.sticky(version=3)
     with raises(contexts.SetupError, "no saved versions"):
         reitos.sticky(notebook="absent.ipynb")
-    with raises(contexts.SetupError, "start reitosd --lend-gpus"):
+    with raises(contexts.SetupError, "no GPU queue runs"):
         reitos.sticky(load_state, gpu=1)
 
 
