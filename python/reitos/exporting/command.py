@@ -81,6 +81,11 @@ def _export(ranks: list[Source], name: str, path: str) -> str:
             _write_folder(ranks[0], pretrained, draft)
         else:
             formats.write_file(value, name, draft)
+        # safetensors makes its files private, so a colleague could not read them.
+        umask = os.umask(0o077)
+        os.umask(umask)
+        for file in Path(folder).rglob("*.safetensors"):
+            file.chmod(0o666 & ~umask)
         _require_new(path)  # it may have appeared meanwhile
         draft.rename(path)
     return message("runs-exported", name=name, path=path)

@@ -218,6 +218,8 @@ def test_the_model_inside_a_trainer(project, kind):
     first = project.json("runs", "show", "train.py")["savepoints"][0]
     project.export("holder", "earlier", "--from", first["version"])
     assert (project.work / "folder/tokenizer.json").exists() == (kind == "trainer")
+    files = "expected.pt", "model.safetensors", "folder/model.safetensors"
+    assert len({(project.work / name).stat().st_mode for name in files}) == 1  # as readable as any new file
     project.check_without_reitos("""
 import safetensors.torch, torch, transformers
 single = safetensors.torch.load_file("model.safetensors")
