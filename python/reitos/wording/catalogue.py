@@ -641,7 +641,7 @@ TEXTS = {
     "plan-empty": "The run would continue {place}, without changes.",
     "plan-lacks-programs": "The programs that the cell had started are not compared yet. Each makes its own plan when it continues.",
     "plan-needs-consent": "Nothing has changed yet. To accept this, run {apply}. To continue without the changes, run {as_saved}.",
-    "plan-not-shown": "This plan has lines that were not shown before, so --apply has not accepted it.",
+    "plan-not-shown": "This plan has lines that were not shown before, so --apply has not accepted it. Repeat the command to accept it.",
     "plan-outdated": "The plan has changed since it was shown.",
     "plan-refused": "These changes cannot all be applied, so nothing has changed. To continue without them, run {as_saved}.",
     "pool-results-differ": "`Pool.imap()` no longer starts with the same {count} results: its tasks or their order have changed, or repeating them would take too long.",
