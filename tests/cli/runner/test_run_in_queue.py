@@ -55,6 +55,25 @@ def test_an_idle_notebook_makes_way(gpu_lab):
     assert notebook.text("print(cu.get(p))") == "idle"
 
 
+@pytest.mark.parametrize("brokered", [False], ids=["local"])
+def test_it_starts_the_queue_if_no_kernel_runs(gpu_lab):
+    lab = gpu_lab()
+    server = set(lab.daemon.processes())
+    unused_data = "--data", f"{lab.daemon.home}/unused"
+    lab.daemon.env.update(REITOS_LEND_GPUS="on", REITOS_GPU_EXCLUSIVE="on")
+    assert "libreitos-gate" in lab.text("exec", *unused_data, "--", "printenv", "LD_PRELOAD")
+    wait_until(lambda: set(lab.daemon.processes()) <= server, "the queue to end with the command")
+
+    first, second = start(lab, *unused_data), start(lab, *unused_data)
+    assert evaluate(first, "cu.get(cu.put(b'mine'))") == "mine"
+    send(second, "cu.get(cu.put(b'next'))")
+    await_queue(second)
+    finish(first)
+    assert second.stdout.readline() == "next\n"
+    finish(second)
+    wait_until(lambda: set(lab.daemon.processes()) <= server, "the queue to end with the scripts")
+
+
 def test_it_sees_all_gpus_and_leases_those_that_it_uses(gpu_lab):
     lab = gpu_lab(gpus=2)
     finish_cell = lab.occupy(lab.notebook())

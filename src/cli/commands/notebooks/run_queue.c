@@ -93,7 +93,7 @@ int run_queue_join(const struct cli *c, const char *label, struct err *e)
     struct err why = {0};
     autojson json_t *answer = NULL;
     autofree char *name = job_gate_name(GATE_RUN_PREFIX, label);
-    bool expects_queue = has_need || *c->conf.broker;
+    bool expects_queue = has_need || *c->conf.broker || c->conf.lend_gpus;
     int rc = expects_queue ? start_shim(c, &why) : 0;
     if (rc >= 0)
         rc = await_turn(c, name, &answer, &why);

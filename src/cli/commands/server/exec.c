@@ -39,7 +39,7 @@ static int run_exec(struct cli *c, struct err *e)
     int64_t gpus;
     terminal_gate_leave(); /* the command is a job of its own */
     int rc = cli_number(c, "gpus", 1, &gpus, e);
-    if (rc == 0 && *c->conf.broker)
+    if (rc == 0 && (*c->conf.broker || c->conf.lend_gpus))
         rc = exec_shim_retain(c, e);
     if (rc < 0)
         return rc;
@@ -56,7 +56,7 @@ static int run_exec(struct cli *c, struct err *e)
         return err_set(e, ERR_UNAVAILABLE, "%s", json_get_str(answer, "fault", ""));
     if (!gate && !*c->conf.broker)
         return err_set(e, ERR_UNAVAILABLE,
-                       "no GPU queue runs for %s; set lend-gpus, and start a kernel or reitosd",
+                       "no GPU queue runs for %s; set lend-gpus, and restart any server",
                        c->conf.data);
     if (!gate || !installed)
         return err_set(e, ERR_UNAVAILABLE, "this host has no usable GPU; run reitos doctor --gpu");
@@ -77,10 +77,9 @@ const struct cli_command cli_exec = {
     .name = "exec",
     .operands = "-- COMMAND [ARGUMENT...]",
     .summary = "run a command in the same GPU queue as notebook cells",
-    .description =
-        "The command starts at once and waits for a lease at its first use of CUDA. Its "
-        "child processes share the lease. Requires a broker, or a daemon started with --lend-gpus. "
-        "The exit code is the command's.",
+    .description = "The command starts at once and waits for a lease at its first use of CUDA. Its "
+                   "child processes share the lease. Requires a broker, or the option lend-gpus. "
+                   "The exit code is the command's.",
     .examples = "reitos exec -- python train.py\nreitos exec --gpus 2 -- torchrun --nproc-per-node "
                 "2 train.py\nreitos exec -- bash",
     .options = options,
