@@ -192,7 +192,7 @@ class Job:
 
 @pytest.mark.parametrize("seeds", [
     range(50),
-    *(pytest.param(range(first, first + 290), marks=pytest.mark.extended) for first in range(50, 1500, 290))])
+    *(pytest.param(range(first, first + 145), marks=pytest.mark.extended) for first in range(50, 1500, 145))])
 def test_a_job_continues_at_its_newest_complete_generation_which_is_a_consistent_cut(seeds):
     continued = 0
     for seed in seeds:
