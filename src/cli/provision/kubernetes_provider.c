@@ -56,7 +56,7 @@ static int check_options(const struct cli *c, struct err *e)
     for (size_t i = 0; i < COUNTOF(required); i++)
         if (!cli_given(c, required[i]))
             return err_set(e, ERR_INVALID,
-                           "--kubernetes needs --%s; use a protected kernel, with the "
+                           "--kubernetes needs --%s; use a kernel under REITOS, with the "
                            "REITOS_WORKERS that the chart sets",
                            required[i]);
     for (size_t i = 0; i < COUNTOF(foreign); i++)

@@ -64,7 +64,7 @@ static const struct cli_option options[] = {
      "up: run a server here, and submit GPU jobs when cells need them; node: be such a job"},
     {"explicit-requests", 0, NULL, "up --on-demand: submit jobs only for cells that request a GPU"},
     {"background", 0, NULL,
-     "up --on-demand: serve only protected kernels, and exit with them; see the option workers"},
+     "up --on-demand: serve only kernels under REITOS, and exit with them; see the option workers"},
     {"max-jobs", 0, "N", "up --on-demand: jobs that one cell may run in (default: 10)"},
     {"time", 't', "TIME", "up: time limit of each job, in sbatch format"},
     {"partition", 'p', "NAME", "up: Slurm partition"},

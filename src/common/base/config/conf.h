@@ -29,7 +29,7 @@
     X(scratch_limit, "scratch-limit", INT, "0", "MIB",                                         \
       "space that may be used there; half of it is the default state-quota; 0: no limit")      \
     X(workers, "workers", STR, "", "'PROVIDER OPTIONS'",                                       \
-      "run protected kernels' GPU cells on slurm or kubernetes; see reitos cluster up")        \
+      "run the kernels' GPU cells on slurm or kubernetes; see reitos cluster up")              \
     X(token, "token", STR, "", "TOKEN",                                                        \
       "access token; 'none' disables login (default: random, printed at startup)")             \
     X(base_url, "base-url", STR, "/", "/PATH/", "prefix of every URL")                         \
