@@ -408,5 +408,7 @@ def make_hidden():
 net, hidden = torch.compile(nn.Sequential(nn.BatchNorm1d(6), net), backend="eager"), make_hidden()
 """ + PROGRAMS["ddp"].replace("finish(model,", "finish(model, calls=int([*model.buffers()][-1]),"))
     run.run(2, stop="batch 5")
-    done = run.run(1, "--apply")
+    asked = run.run(1, "--elastic")
+    assert asked.returncode == 2 and "buffers were not loaded" in asked.notices
+    done = run.run(1, "--elastic", "--apply")
     assert '"calls": 32' in done.out and "buffers were not loaded" in done.notices

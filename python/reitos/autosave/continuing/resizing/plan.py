@@ -1,4 +1,7 @@
-"""Writes the lines of the plan that say what another number of ranks changes. `--elastic` accepts them all."""
+"""Writes the lines of the plan that say what another number of ranks changes.
+
+`--elastic` accepts them all, except the loss of weights.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,10 @@ from reitos.wording.messages import message
 Batch = tuple[int, int]  # the samples in one rank's batch, or 0 if that is unknown, and the batches in a step
 
 
-def ask(plan: ChangePlan, name: str, old: object = "", new: object = "", note: str = "") -> None:
+def ask(plan: ChangePlan, name: str, old: object = "", new: object = "", note: str = "",
+        words: tuple[str, ...] = (ELASTIC,)) -> None:
     plan.add(Change(Kind.SETTING, name, Verdict.CONFIRM, str(old), str(new), note, notice=note,
-                    words=(ELASTIC,), is_unavoidable=True))
+                    words=words, is_unavoidable=True))
 
 
 def read_batches(saved: SavedState, walked: list[Slot], running: passes.Pass | None) -> list[Batch]:
@@ -54,7 +58,7 @@ def add_state(plan: ChangePlan, transfer: Transfer, is_first: bool, gather: Gath
         if names := [f"`{path}`" for path in dict.fromkeys(gather(code, paths))]:
             ask(plan, "state", note=message(code, names=abridged(names)))
     if transfer.lacks_weights:
-        ask(plan, "weights", note=message("ranks-layer-left-out"))
+        ask(plan, "weights", note=message("ranks-layer-left-out"), words=())
     for slot in transfer.kept if is_first else ():
         if slot.path.endswith(RATE):
             ask(plan, "learning rate", note=message("ranks-rate-stays", old=slot.saved, new=slot.fresh))
