@@ -157,6 +157,7 @@ def test_plain_kernel_is_one_of_ipykernels_own(shim, daemon):
                       launch=(str(ZYGOTE), "--kernel")).ready().json(code)
     own = {m for m in kept[5] if m.partition(".")[0] == "reitos"}
     assert own and set(kept[5]) - own - set(theirs[5]) <= {"gc", "mmap", "resource"}
+    del kept[4]["REITOS_WRITES"], kept[4]["LD_PRELOAD"]  # they let it observe its children's writes
     assert kept[:5] + kept[6:] == theirs[:5] + theirs[6:]
 
 
