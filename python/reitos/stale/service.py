@@ -36,7 +36,7 @@ import types
 from pathlib import PurePath
 from typing import Any
 
-from reitos.autosave.records import command
+from reitos.autosave.records import command, markers
 from reitos.autosave.records.history import started_at
 from reitos.resources.resource_requests import without_request
 from reitos.stale.analysis import analyze
@@ -151,7 +151,7 @@ class StaleCells:
             execution = Execution(
                 self.parse(run.source),
                 run.count,
-                version.get("cell_id") or "",
+                "" if markers.read(version) else version.get("cell_id") or "",  # a marker has another cell's
                 run.status == "ok",
                 variables(run.writes),
                 variables(version["rebound"]) if is_observed else None,

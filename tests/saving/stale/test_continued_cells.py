@@ -51,6 +51,21 @@ def test_the_failed_run_of_a_corrected_cell_is_not_its_input():
         assert ": 0 of 4." in nb.text("%reitos stale")
 
 
+def test_a_failed_cell_is_not_edited_by_correcting_a_copy():
+    typo = "for i in range(6):\n    seen.append(i); save_if(i == 2)\n    if i == 4: lenn(seen)"
+    sources = [CUES, "seen = []", typo, "%reitos continue\n" + typo.replace("lenn", "len")]
+    with closing(start_daemon(preload="json")) as daemon:
+        nb = LongCellNotebook(daemon, "training")
+        cells = [{"id": f"c{n}", "cell_type": "code", "metadata": {}, "source": source, "outputs": [],
+                  "execution_count": None} for n, source in enumerate(sources)]
+        path = nb.folder / "a.ipynb"
+        path.write_text(json.dumps({**json.loads(path.read_text()), "cells": cells}))
+        for cell in cells:
+            nb.run(cell["source"], "error" if cell["source"] == typo else "ok", cell_id=cell["id"])
+        shown = nb.text("%reitos stale")
+        assert "no run is recorded" in shown and "edited" not in shown
+
+
 SET_UP = [
     "import random, types\nrandom.seed(0)",
     "size = 64",
