@@ -291,6 +291,8 @@ stage_extended_pythons() {
         echo "Python $version"
         export REITOS_STATE_PYTHON="$PWD/build/venv-$version/bin/python"
         "$REITOS_STATE_PYTHON" build/python/reitos/extension.py build/python/reitos >/dev/null
+        # With PYTHONDONTWRITEBYTECODE, each process would otherwise compile the package again.
+        "$REITOS_STATE_PYTHON" -m compileall -q build/python/reitos
         run_parallel "python$version" -m "not serial and not extended" \
             $state_tests --deselect=tests/saving/state/test_torch.py || status=1
     done
