@@ -18,7 +18,7 @@ def extended(*values):
 
 def run(code, interpreter=PYTHON):
     python("-c", f"import sys; sys.path += {[str(HERE), str(HERE.parents[1] / 'lib')]}\n{code}",
-           interpreter=interpreter)
+           interpreter=interpreter, seconds=330)  # one process has many cases, and 30 CPU-seconds of work
 
 
 @pytest.mark.parametrize("first", [first if first < SEEDS else extended(first)

@@ -14,12 +14,12 @@ HERE = Path(__file__).parent
 PYTHON = os.environ.get("REITOS_STATE_PYTHON", REPO / "build/venv/bin/python")  # another version's, say
 
 
-def python(*args, check=True, cwd=None, hashseed="7", interpreter=PYTHON, **variables):
+def python(*args, check=True, cwd=None, hashseed="7", interpreter=PYTHON, seconds=120, **variables):
     """Runs kernels' Python with the package on its path; the finished process."""
     env = dict(os.environ, PYTHONPATH=str(BUILD / "python"), PYTHONHASHSEED=hashseed,
                OPENBLAS_NUM_THREADS="1", **variables)
     done = subprocess.run([interpreter, *map(str, args)], capture_output=True,
-                          text=True, env=env, cwd=cwd, timeout=scaled(120))
+                          text=True, env=env, cwd=cwd, timeout=scaled(seconds))
     if check and done.returncode != 0:
         raise AssertionError(f"exit {done.returncode}: {done.stdout[-2000:]}{done.stderr[-4000:]}")
     return done
