@@ -74,6 +74,15 @@ def test_it_starts_the_queue_if_no_kernel_runs(gpu_lab):
     wait_until(lambda: set(lab.daemon.processes()) <= server, "the queue to end with the scripts")
 
 
+@pytest.mark.parametrize("brokered", [False], ids=["local"])
+def test_it_says_so_if_the_server_started_without_a_queue(gpu_lab):
+    lab = gpu_lab(lend_gpus=False)
+    lab.notebook()
+    assert "outside the queue" not in finish(start(lab))
+    lab.daemon.env["REITOS_LEND_GPUS"] = "on"
+    assert "outside the queue: your running server or kernels do not share GPUs" in finish(start(lab))
+
+
 def test_it_sees_all_gpus_and_leases_those_that_it_uses(gpu_lab):
     lab = gpu_lab(gpus=2)
     finish_cell = lab.occupy(lab.notebook())

@@ -69,6 +69,9 @@ static int await_turn(const struct cli *c, const char *name, json_t **ret, struc
 static int enter_queue(const struct cli *c, const char *name, const json_t *answer, struct err *e)
 {
     const json_t *gate = json_object_get(answer, "gate");
+    if (!gate && c->conf.lend_gpus)
+        fprintf(stderr, "reitos: " MSG_RUN_OUTSIDE_QUEUE_TEXT "\n",
+                json_get_str(answer, "fault", "your running server or kernels do not share GPUs"));
     if (!gate && !cli_given(c, "need"))
         return 0;
     if (setenv(QUEUE_ENV, json_get_str(answer, "socket", ""), 1) < 0 ||
