@@ -218,6 +218,16 @@ def test_a_killed_step_of_a_sweep_is_continued_only_by_its_own_setting(cli, sett
     assert "They are back" not in second.err and not list(cli.work.glob("*.resume*"))
 
 
+def test_a_job_ends_cleanly_if_another_host_removes_its_journal(cli):
+    """The dangling link stands for a folder that vanishes just after the job has found it."""
+    write(cli, {"a.py": LOOP + "main()",
+                "job.sh": "python a.py && for d in *.resume.d/writes; do ln -sf gone/lock $d/lock; done"})
+    cli(*RUN, "sh", "job.sh", rc=128 + signal.SIGKILL)
+    done = cli(*RUN, "sh", "job.sh")
+    assert done.out == CONTINUED and "Cannot clean up" not in done.err, done.err
+    assert not list(cli.work.glob("*.resume*"))
+
+
 def test_a_prepared_file_that_the_step_has_read_and_then_written_comes_back(cli):
     write(cli, {"a.py": SWEPT.replace("SETTING", READS + "; open('rate', 'w').write('used')"),
                 "job.sh": "echo 1 > rate; python a.py 1"})

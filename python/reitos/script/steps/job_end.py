@@ -190,12 +190,18 @@ def _record_outcome(attempt: Attempt, has_succeeded: bool) -> None:
         attempts.finish(remaining=earlier_attempts.of_job(attempt.path) if has_runs else None)
     else:
         attempts.begin([attempt.started_ns])
-    if os.path.isdir(f"{attempt.folder}/{WRITES}"):
+    writes = f"{attempt.folder}/{WRITES}"
+    if os.path.isdir(writes):
         programs.provide_extension()
         from reitos.script.steps import command_files  # it needs the extension
-        command_files.settle(attempt)
+        try:
+            command_files.settle(attempt)
+        except FileNotFoundError as error:
+            # Hosts share the folder, and the command of another may have settled and removed it meanwhile.
+            if not str(error.filename).startswith(writes):
+                raise
         if not has_runs:  # no step will ask for its files
-            _remove(f"{attempt.folder}/{WRITES}")
+            _remove(writes)
 
 
 def _describe_failure(attempt: Attempt, code: int) -> str:
