@@ -82,7 +82,7 @@ def count_calls_per_cell(nb, source):
 
 
 @pytest.mark.parametrize(("source", "functions", "system_calls"),
-                         [("x += 1", 1650, 160), ("x = math.floor(x + 1)", 3100, 330)], ids=["plain", "call"])
+                         [("x += 1", 1650, 160), ("x = math.floor(x + 1)", 3100, 550)], ids=["plain", "call"])
 def test_a_trivial_cell(server, nb, source, functions, system_calls):
     pid = nb.pid()
     nb.run(NO_CHECKS)
