@@ -421,8 +421,8 @@ def test_workers_that_produce_other_batches_stop_the_cell(nb):
     nb.run_until_killed(EPOCHS.replace("step(x, y)", "loss = model(x).sum().item(); step(x, y)"))
     stopped = nb.run("%reitos continue", "error")
     assert "no longer produce the same batch 1" in stopped.text and nb.value("len(seen)") == "8"
-    nb.run("%env " + re.search(r"REITOS_CONTINUE=[\w-]+", stopped.of("error")[0]["content"]["evalue"])[0])
-    assert "no longer produce" in nb.text("%reitos continue") and nb.value("len(seen)") == "18"
+    assert "continue again with --apply" in stopped.of("error")[0]["content"]["evalue"]
+    assert "no longer produce" in nb.text("%reitos continue --apply") and nb.value("len(seen)") == "18"
 
 
 def test_progress_widgets_are_shown_again(nb):

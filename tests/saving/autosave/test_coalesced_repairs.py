@@ -56,3 +56,24 @@ def test_later_cells_follow_at_once(nb):
     shown = nb.shown(nb.run("%reitos continue"))
     assert nb.value("done, float(x[0]), float(y[0])") == repr(([50] * 3 + [5] * 5, 8.0, 2.0))
     assert "without the later changes" not in shown
+
+
+@pytest.mark.parametrize("change, doubts", [
+    ("os.environ['MODE'] = '2'", {}),
+    ("print(os.environ.update(MODE='2'))", {"os.environ['MODE']": "scratch-cell-changes-run"}),
+], ids=["setting", "scratch_cell"])
+def test_the_environment_changes_beside_coalesced_cells(nb, change, doubts):
+    nb.run("import os\ndone, y = [], np.zeros(500_000)")
+    nb.calm()
+    nb.run("for i in range(8):\n    done.append(os.environ.get('MODE')); save_if(i == 2)\n"
+           "    assert i < 6 or done[-1]", "error")
+    if not doubts:
+        nb.run(change)
+        nb.calm()
+    for cell in "y += 1; print(y[0])", "y += 1; print(y[0])", "y += 1; " + change * bool(doubts):
+        nb.run(cell)
+    assert any(version.get("coalesced") for version in nb.log()["versions"])
+    if doubts:
+        assert nb.doubts() == doubts
+    nb.run("%reitos continue" + " --apply" * bool(doubts))
+    assert nb.value("done") == repr([None] * 3 + ["2"] * 5)

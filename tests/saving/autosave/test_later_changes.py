@@ -10,7 +10,7 @@ import pytest
 from in_memory.client import also_in_kernel, only_in_kernel
 from long_cells import LongCellNotebook, start_daemon
 from version_history import collect_garbage
-from waiting import wait_until
+from waiting import code_setting_timers, wait_until
 
 FAILS = "assert i < 6 or os.path.exists('fixed')"
 DIES = "kill_if(i == 6)"
@@ -37,6 +37,11 @@ def set_level(level):
     global _level
     _level = level
 options, flags = {'size': 0, 'mode': 0}, {'default'}
+def probe_level(): set_level(2)
+def probe_size(): options['size'] = 2
+def count():
+    set_level(_level + 1)
+    return _level
 """
 
 
@@ -501,7 +506,7 @@ def test_an_empty_attribute_dict_is_no_later_change(nb):
 @pytest.mark.parametrize("order", [1, -1], ids=["earlier first", "later first"])
 @only_in_kernel
 def test_result_of_another_continued_cell_is_a_later_change(nb, order):
-    nb.run("other = []")
+    nb.run("other = []; " + code_setting_timers(quick_cell_s=600))  # on a busy machine, the loops take seconds
     for name in "done", "other":
         nb.run(f"for i in range(9):\n    {name}.append(rate); save_if(i == 3, {name!r}); {FAILS}", "error")
     (nb.folder / "fixed").touch()
@@ -695,6 +700,39 @@ def test_a_scratch_cell_does_not_change_code_or_options_unasked(nb, name, option
     assert nb.doubts() == {name: "scratch-cell-changes-run"}
     nb.go_on(option)
     assert nb.value("done") == str([1] * 4 + [used] * 5)
+
+
+@pytest.mark.parametrize("option, used", [("--as-saved", 0), ("--apply", 2)])
+@pytest.mark.parametrize("call, name, read", [
+    ("probe_level", "_level", "_level"), ("probe_size", "options", "options['size']")])
+def test_a_scratch_cell_does_not_change_a_library_through_a_call_unasked(nb, call, name, read, option, used):
+    nb.run("import shared_state")
+    nb.stop(f"for i in range(9):\n    done.append(shared_state.{read}); END")
+    nb.run(f"print(shared_state.{call}())")
+    assert nb.doubts() == {f"library state shared_state.{name}": "scratch-cell-changes-run"}
+    nb.go_on(option)
+    assert nb.value("done") == str([0] * 4 + [used] * 5)
+
+
+@pytest.mark.parametrize("look, doubts", [
+    ("numpy.set_printoptions(precision=2)", {}),
+    ("numpy.seterr(divide='raise')", {"NumPy options": "scratch-cell-changes-run"})], ids=["format", "errors"])
+def test_only_options_that_can_change_results_need_an_answer(nb, look, doubts):
+    nb.run("import numpy")
+    nb.stop("for i in range(9):\n    done.append(i); END")
+    nb.run(f"{look}; print(numpy.mean(done))")
+    if doubts:
+        assert nb.doubts() == doubts
+    nb.go_on("--as-saved" * bool(doubts))
+    assert nb.value("done") == str(list(range(9)))
+
+
+def test_a_counter_of_a_library_that_the_loop_also_advances_needs_no_answer(nb):
+    nb.run("import shared_state")
+    nb.stop("for i in range(9):\n    done.append(shared_state.count()); END")
+    nb.run("print(shared_state.count())")
+    nb.go_on()
+    assert nb.value("done") == str(list(range(1, 10)))
 
 
 @pytest.mark.parametrize("change", [*SETTING_CHANGES.values(), "%env MODE=2"])

@@ -6,6 +6,7 @@ step, and the steps are applied to the savepoint in order.
 
 from __future__ import annotations
 
+import bisect
 import datetime
 import itertools
 import re
@@ -99,6 +100,12 @@ class Cells:
         """Yields the versions of the cells whose code has run."""
         cells = (version for version in self.versions if version["kind"] == "cell")
         return (version for version in cells if not was_refused(version["cell"]))
+
+    def find_saves_around(self, cell: Version) -> tuple[int, int]:
+        """Returns the nearest versions with state before and after a cell. A coalesced one has none itself."""
+        saved = [self.base, *(each["version"] for each in self.versions if not each.get("coalesced"))]
+        index = bisect.bisect_left(saved, cell["version"], 1)
+        return saved[index - 1], saved[index]
 
     def assigned(self) -> set[str]:
         """Returns the variables that the cells may have assigned or deleted."""

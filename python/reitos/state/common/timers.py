@@ -74,6 +74,9 @@ class Timers:
     overdue_min_s: float = 4  # without a savepoint, before a notice; most obstacles have passed by then
     rehearsal_after_s: float = 5  # a shorter run is not worth a second import of its libraries
 
+    # A plan (autosave/continuing/setup/notebook_cells.py).
+    quick_cell_s: float = 2  # a quicker cell may run again, whatever it does
+
     # A restore (common/mark.py).
     import_s: float = 120  # without progress, after which an import waits for something that may never come
 

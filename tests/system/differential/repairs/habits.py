@@ -207,7 +207,8 @@ def look(experiment, random):
 def scratch(experiment, random):
     """A cell reuses what the loop reads for its own purpose. The run must ask, and the user declines."""
     cell = random.choice(("features.sort(reverse=True)\nprint(features[0])",
-                          "arguments.clip = 0.25\nprint(arguments.clip * 2)"))
+                          "arguments.clip = 0.25\nprint(arguments.clip * 2)",
+                          "print(__import__('gettext').textdomain('probe'))"))  # sets a library's global
     return Edit(experiment, (), frozenset({Outcome.DECLINED}), cell)
 
 

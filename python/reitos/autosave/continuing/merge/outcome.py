@@ -44,6 +44,7 @@ class Outcome:
     reinitialized: set[str] = field(default_factory=set)  # variables with conflicts that got a new object
     diverged: set[str] = field(default_factory=set)  # pinned variables whose present values differ
     copied: dict[str, list[str]] = field(default_factory=dict)  # by variable, holders that miss its change
+    library_entries: dict[str, Any] = field(default_factory=dict)  # the library state that was put in place
     notes: list[str] = field(default_factory=list)
 
     def summarize_data(self, namespace: dict[str, Any]) -> None:

@@ -27,6 +27,8 @@ PARTS = {"path": "sys.path", "elsewhere": "", "folder": "the working directory",
          "excluded": "", "included": "", "kept": ""}  # without a label: imports change it too, or it is ours
 RESULT_PARTS = "folder", "numpy_options", "pandas_options", "sklearn", "torch_options", "jax", "decimal"
 COUNTERS = "next hook"  # among PyTorch's options: it must pass the hooks of both states
+# These start the names of options that only format output, or that the run never takes from a later cell.
+HARMLESS_OPTIONS = "print", "display.", COUNTERS, *torch_options.SCOPED
 
 
 def _variables(state: dict[str, Any]) -> dict[str, object]:
@@ -42,7 +44,12 @@ def list_settings(state: dict[str, Any], code: str) -> dict[str, object]:
     An environment variable counts if the code names it. Libraries set others when they are imported or used.
     """
     settings = {f"os.environ[{name!r}]": [value] for name, value in _variables(state).items() if name in code}
-    return settings | {PARTS[part]: state.get(part) for part in RESULT_PARTS}
+    for part in RESULT_PARTS:
+        value = state.get(part) or {}
+        if type(value) is dict:
+            value = {name: each for name, each in value.items() if not name.startswith(HARMLESS_OPTIONS)}
+        settings[PARTS[part]] = [value]
+    return settings
 
 
 def note_reset(entry: Any, notes: list[str]) -> None:

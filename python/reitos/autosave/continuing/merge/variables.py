@@ -118,6 +118,7 @@ class VariableMerge:
         if modules.is_variable(name):
             self._host.namespace[name] = value
         elif library_state.is_entry(name):
+            self.outcome.library_entries[name] = value
             with keeping_attributes(value, self.outcome.notes):
                 self.outcome.notes += modules.place_all([name], {name: value}, self._host.ipython)
         else:

@@ -74,6 +74,12 @@ def _is_plain_setting(found: Observation, namespace: dict[str, Any]) -> bool:
     return kinds.is_plain(found.new)
 
 
+def _has_plain_value(entry: library_state.Entry) -> bool:
+    """Returns whether an entry of library state sets only literals, as an attribute or in a container."""
+    _, _, operation, *arguments = entry
+    return kinds.is_literal(tuple(arguments[0]) if operation == "update" else arguments[-1])
+
+
 def _list_reset(plan: ChangePlan, names: set[str]) -> None:
     """Names the loop's variables that a repeated cell has reset, unless a line has them. They stay as saved."""
     names = names.difference(*(change.name.split(", ") for change in plan.changes))
@@ -328,25 +334,31 @@ class NotebookChanges:
         used = self._set_up.code.needs | self._set_up.selection.relevant
         found = {name: cell for name, cell in amender.scratch.items()
                  if name in self._later.redefined and name in used and name in amender.modified}
-        for cell in amender.new_cells:
-            found |= dict.fromkeys(self._list_scratch_settings(cell), cell)
+        for step in self._later.history.merged_steps():
+            for cell in step.executed():
+                if cell in amender.new_cells:
+                    found |= dict.fromkeys(self._list_scratch_settings(cell, step), cell)
         return found
 
-    def _list_scratch_settings(self, cell: Version) -> Iterator[str]:
+    def _list_scratch_settings(self, cell: Version, step: history.Cells) -> Iterator[str]:
         """Yields the settings of the process and of libraries that a new cell has changed beside other work."""
         parsed = statements.of_cell(cell["cell"]["source"], self._host)
         if all(map(option_statements.is_only_setting, parsed)):
             return
-        versions = cell["parent"], cell["version"]
+        versions = step.find_saves_around(cell)
         namespace = self._host.namespace
         if kept := self._later.process.kept:
             code = "\n".join(cell_sources(namespace))
             old, new = (process.list_settings(self._stored.process(each), code) for each in versions)
             yield from (label for label in kept if old.get(label) != new.get(label))
-        # Any call may change a library's state, so that counts only in a cell that sets an option.
-        if any(option_statements.find([each.node for each in parsed], namespace)):
-            changed = self._stored.differing(*versions)
-            yield from (name for name in changed if name.startswith(library_state.STATE))
+        # Plotting or building a model fills libraries' registries with objects. So unless the cell sets an
+        # option itself, only the plain values that have reached the run count as settings.
+        sets_option = any(option_statements.find([each.node for each in parsed], namespace))
+        placed = self._later.outcome.library_entries
+        for name in self._stored.differing(*versions):
+            is_plain = name in placed and _has_plain_value(placed[name])
+            if name.startswith(library_state.STATE) and (sets_option or is_plain):
+                yield name
 
     def _find_scratch_use(self, change: Kept) -> str:
         """Returns a doubt if the run depends on a change that a scratch cell has made or used."""

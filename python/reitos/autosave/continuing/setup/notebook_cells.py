@@ -27,9 +27,9 @@ from reitos.autosave.continuing.setup.notebook_entry import Entry
 from reitos.autosave.continuing.setup.notebook_history import are_similar
 from reitos.autosave.records.history import Version
 from reitos.state.common.restored import counted
+from reitos.state.common.timers import timers
 from reitos.state.saving.effects import Walk
 
-QUICK_S = 2  # a quicker cell may run again, whatever it does
 NAMESPACE_READERS = {"globals", "locals", "eval", "exec"}
 
 
@@ -66,7 +66,7 @@ def _without_bodies(definition: Statement) -> str:
 
 
 def _is_quick(cell: SetUpCell) -> bool:
-    return (cell.version.get("seconds") or 0) < QUICK_S
+    return (cell.version.get("seconds") or 0) < timers.quick_cell_s
 
 
 def is_earlier_run(cell: SetUpCell, entry: Entry, observer: Observer) -> bool:
