@@ -38,7 +38,7 @@ def _variables(state: dict[str, Any]) -> dict[str, object]:
             **saved.get("changed", {})}
 
 
-def list_settings(state: dict[str, Any], code: str) -> dict[str, object]:
+def list_settings(state: dict[str, Any], code: str) -> dict[str, list[object]]:
     """Returns the settings that may change a run's results, by the labels in ProcessMerge.kept.
 
     An environment variable counts if the code names it. Libraries set others when they are imported or used.
