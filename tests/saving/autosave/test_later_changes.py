@@ -259,7 +259,10 @@ def test_objects_keep_the_attributes_that_a_library_resets(nb, ending, later, si
             "    assert i < 7 or os.path.exists('again')\n"
             "    save_if(i == 8, 'next'); kill_if(i == 10, 'last')", ending)
     nb.run(later)
-    assert nb.run("%reitos continue", "error").reply["ename"] == "AssertionError"
+    option = "--apply" if size == 2 else ""  # a call has given the run another value
+    if option:
+        assert nb.doubts() == {"library state shared_state.State.shared": "scratch-cell-changes-run"}
+    assert nb.run(f"%reitos continue {option}", "error").reply["ename"] == "AssertionError"
     (nb.folder / "again").touch()
     nb.run_until_killed("%reitos continue")
     nb.go_on()
@@ -290,7 +293,10 @@ def test_partial_reset_of_a_library_is_kept_or_named(nb, later, read, used, is_n
            "options.update(size=1, mode=1); flags.update('ab')")
     nb.stop(f"for i in range(9):\n    done.append(({read})); END")
     nb.run(later)
-    shown = nb.go_on()
+    is_call = later.endswith(")")
+    if is_call:
+        assert set(nb.doubts().values()) == {"scratch-cell-changes-run"}
+    shown = nb.go_on("--apply" * is_call)
     assert (nb.value("done[-1]"), "reset a setting of shared_state" in shown) == (str(used), is_named)
 
 
