@@ -221,6 +221,15 @@ def test_file_that_differs_is_named_in_each_continuation(cli, name):
     assert result["text"].startswith(f"The variables match, but {name} differs")
 
 
+@pytest.mark.parametrize("publish", ["shutil.copy2", "os.replace"])
+def test_file_that_got_its_name_after_the_compared_steps_does_not_count(cli, publish):
+    """Both calls give the file the modification time of the step before."""
+    extra = (f"if step: {publish}('last.txt', 'previous.txt')\nkill_if(step == 9)\n"
+             "with open('last.txt', 'w') as file: print(step, file=file)\ntime.sleep(0.05)")
+    source = program(extra, setup="import shutil", cues="save_if(step == 3)\n")
+    assert kill_and_continue(cli, source)["state"] == "verified"
+
+
 def test_times_in_files_do_not_count(cli):
     writes = "\n".join(write.format("loss") for write in WRITES.values())
     source = program(f"{writes}\n{VOLATILE}{LOGS}", setup=VOLATILE_SETUP + LOGS_SETUP)

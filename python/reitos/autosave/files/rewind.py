@@ -42,6 +42,15 @@ def _outermost(paths: list[str], folders: set[str]) -> list[str]:
             and not (path in empty and is_shared(os.path.dirname(path)))]
 
 
+def _last_change(path: str) -> float:
+    """Returns when the path got its present contents, at the latest, in seconds since the epoch.
+
+    A rename, a link and shutil.copy2() give it an older modification time, so the inode's time counts too.
+    """
+    status = os.lstat(path)
+    return max(status.st_mtime, status.st_ctime)
+
+
 class TakenBack(NamedTuple):
     """What an undo has taken from a file: `kept` has the bytes of `path` from `start` on."""
 
@@ -137,14 +146,10 @@ class Rewind:
             self._announce(Change(REMOVE, path))
             os.unlink(path)
         else:
+            changed_at = _last_change(path)
             self._set_aside(path)
-            self._note_taken(path, node)
-
-    def _note_taken(self, path: str, node: Node, start: int = 0, is_appended: bool = False) -> None:
-        """Records the file that has just been kept. `node` is as the run had left it."""
-        changed_at = None if is_appended else node.mtime_ns / 1e9
-        if node.kind == FILE:
-            self.taken.append(TakenBack(path, self._kept[-1], start, changed_at))
+            if node.kind == FILE:
+                self.taken.append(TakenBack(path, self._kept[-1], 0, changed_at))
 
     def _park(self, path: str, inode: str) -> None:
         """An original under a wrong name keeps it until it is renamed back, unless that name is in the way."""
@@ -213,8 +218,9 @@ class Rewind:
         start = size if remedy == CUT else 0
         content = b"" if remedy == CUT else self._saved_content(original)
         if node.size > start:
+            changed_at = None if remedy == CUT else _last_change(path)
             self._kept.append(aside.keep_copy(path, start))
-            self._note_taken(path, node, start, remedy == CUT)
+            self.taken.append(TakenBack(path, self._kept[-1], start, changed_at))
         self._announce(Change(WRITE, path, start))
         with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW), "wb") as file:
             file.seek(start)
