@@ -207,7 +207,7 @@ static bool is_write(int kind)
 static bool has_effect(int kind, const char *path, mode_t mode)
 {
     if (!mode)
-        return kind != AUDIT_REMOVE && kind != MOVED_AWAY;
+        return kind != AUDIT_REMOVE && kind != MOVED_AWAY && kind != AUDIT_LINKED;
     if (is_write(kind))
         return S_ISREG(mode) &&
                (kind == AUDIT_APPEND || syscall(SYS_faccessat, AT_FDCWD, path, W_OK) == 0);
@@ -232,7 +232,7 @@ static bool observe(struct call *call, int kind, const char *path)
         syscall(SYS_newfstatat, AT_FDCWD, path, &was, AT_SYMLINK_NOFOLLOW);
     if (!has_effect(kind, path, was.st_mode))
         return true;
-    if (kind != AUDIT_CREATED && is_refused(call, path))
+    if (kind != AUDIT_CREATED && kind != AUDIT_LINKED && is_refused(call, path))
         return refuse(call, kind, path, &was);
     audit_before_change();
     if (S_ISLNK(was.st_mode)) /* its text is all that there is to keep */
@@ -267,7 +267,8 @@ __attribute__((noinline)) static bool observe_change(const char *folder, enum au
 
 bool audit_allows_change(enum audit_kind kind, int dir, const char *path, const void *caller)
 {
-    bool changes_name = kind == AUDIT_REMOVE || kind == AUDIT_MKDIR || kind == AUDIT_CREATED;
+    bool changes_name = kind == AUDIT_REMOVE || kind == AUDIT_MKDIR || kind == AUDIT_CREATED ||
+                        kind == AUDIT_LINKED;
     if (!path || !*path || !(changes_name || is_write((int)kind)))
         return true;
     const char *folder = find_folder(caller);

@@ -153,9 +153,12 @@ HOOK_CHANGE(renameat, (int d, const char *p, int e, const char *q), (d, p, e, q)
             allows_rename(d, p, e, q, 0, CALLER));
 HOOK_CHANGE(renameat2, (int d, const char *p, int e, const char *q, unsigned f), (d, p, e, q, f),
             allows_rename(d, p, e, q, f, CALLER));
-HOOK_CHANGE(link, (const char *p, const char *q), (p, q), allows_link(AT_FDCWD, q, CALLER));
+/* A write through the new name changes the source too, so the undo must know both names. */
+HOOK_CHANGE(link, (const char *p, const char *q), (p, q),
+            audit_allows_change(AUDIT_LINKED, AT_FDCWD, p, CALLER) &&
+                allows_link(AT_FDCWD, q, CALLER));
 HOOK_CHANGE(linkat, (int d, const char *p, int e, const char *q, int f), (d, p, e, q, f),
-            allows_link(e, q, CALLER));
+            audit_allows_change(AUDIT_LINKED, d, p, CALLER) && allows_link(e, q, CALLER));
 HOOK_CHANGE(symlink, (const char *p, const char *q), (p, q), allows_link(AT_FDCWD, q, CALLER));
 HOOK_CHANGE(symlinkat, (const char *p, int e, const char *q), (p, e, q), allows_link(e, q, CALLER));
 

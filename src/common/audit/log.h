@@ -26,6 +26,7 @@ enum audit_kind {
     AUDIT_APPEND = 'a',
     AUDIT_REMOVE = 'd',
     AUDIT_MKDIR = 'm',
+    AUDIT_LINKED = 'h',  /* the file gets a further name; only in the journal of changes */
     AUDIT_CREATED = 'n', /* recorded after the call; the path was absent before it */
     AUDIT_INODE = 'N',   /* the status of a file just after its exclusive creation */
     AUDIT_GETENV = 'e',

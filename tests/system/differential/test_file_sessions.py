@@ -7,7 +7,7 @@ import pytest
 from drivers import REBUILD, Output
 from file_sessions import folders, histories, imports
 from file_sessions.runner import FULL, PARTIAL, Outcome, Run, Runner, judge
-from file_sessions.sessions import ITERATIONS, NAMES, generate
+from file_sessions.sessions import ITERATIONS, NAMES, Crash, generate
 from variations import quick_and_extended
 
 BATCH = 20
@@ -34,6 +34,15 @@ def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
         session = generate(seed)
         result = runner.run(session)
         assert result.outcome is not Outcome.FAILED, f"seed {seed}:\n{session}\n{result.detail}"
+
+
+def test_a_child_that_links_a_file_and_writes_through_the_link_is_undone(runner):
+    session = generate(0, ["append"])
+    cell = ("for i in range(ITERATIONS):\n  print(i)\n"
+            "  if i == 3: os.system('ln original link && echo @3 >> link')\n  cue(i, 1)\n  end_of(i)\n")
+    setup = f"{session.setup}write('original', 'old')\n"
+    result = runner.run(replace(session, setup=setup, cell=cell, crashes=(Crash((1,), (4, 1)),)))
+    assert result.outcome is Outcome.EQUAL, result.detail
 
 
 @pytest.mark.parametrize("seed", quick_and_extended(range(20), [2]))

@@ -39,10 +39,10 @@ ROTATED_BYTES = 1 << 20
 FOR_EVER_NS = 1 << 62
 DAY_S = 86400
 UNREAD_DAYS = 30
-RECORD = re.compile(rb"\n((?i:[wuamndvx]))" + rb" (-?\d{1,20})" * 7 + rb"\0" + rb"([^\0]*)\0" * 3 + b";")
+RECORD = re.compile(rb"\n((?i:[wuamndvxh]))" + rb" (-?\d{1,20})" * 7 + rb"\0" + rb"([^\0]*)\0" * 3 + b";")
 KINDS = {b"w": (events.WRITE, 0), b"u": (events.WRITE, 0), b"a": (events.WRITE, events.ALL_BYTES),
          b"m": (events.NAME, 0), b"n": (events.NAME, 0), b"d": (events.REMOVE, 0), b"v": (events.RENAME, 0),
-         b"x": (events.PROGRAM, 0)}
+         b"x": (events.PROGRAM, 0), b"h": (events.NAME, 0)}
 # They cannot be observed, but ctypes and ldd only ask them for libraries, and wandb has its own folder.
 READING_PROGRAMS = b"ldconfig", b"ld-", b"ld.so", b"wandb-core"
 
@@ -54,7 +54,8 @@ class Observed(NamedTuple):
     """One path of a call that was about to happen, and may have failed.
 
     A rename appears as REMOVE of a replaced target, RENAME of the source and NAME of the target, and again for
-    each entry of a folder. PROGRAM names a program whose changes are not recorded.
+    each entry of a folder. A hard link appears as NAME of the source, with `was`, and NAME of the target.
+    PROGRAM names a program whose changes are not recorded.
     """
 
     change: Change  # resolved

@@ -623,8 +623,12 @@ class WrittenFiles:
         claims = ForkClaims(self.lineage_folder())
         has_forks = os.path.isdir(claims.folder)
         for observed in calls:
-            self.observed.emit(observed)
             kind, path, _, target = observed.change
+            if kind == events.NAME and observed.was:  # the source of a hard link is no output
+                if self._is_watching and self._is_undone(observed):
+                    undone.append(observed)
+                continue
+            self.observed.emit(observed)
             if kind != events.PROGRAM and not observed.is_refused:
                 self._paths.announce(target or path, is_certain=bool(target))
             if observed.is_refused and not self.guard:
