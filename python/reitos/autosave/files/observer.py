@@ -106,7 +106,8 @@ class Observer:
         """Returns the paths that children have passed to tell_parent() since the last call."""
         data = b""
         if self.journal:
-            with self._working(), open(os.path.join(self.journal.folder, TOLD), "a+b") as file:
+            # Not open(), which the user's code may have wrapped.
+            with self._working(), pathlib.Path(self.journal.folder, TOLD).open("a+b") as file:
                 file.seek(self._told_bytes)
                 data = file.read()
         self._told_bytes += data.rfind(b"\0") + 1
