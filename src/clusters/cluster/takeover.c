@@ -255,6 +255,17 @@ static int check_record(struct takeover *t, const struct meta_kv *kv)
     return 1;
 }
 
+/* Returns whether another node has reserved a kernel that runs here. That node writes its name into
+ * the record only once its process has started, and would then discard any cell that ran here. */
+static bool is_being_taken(const struct takeover *t, const struct meta_kv *kv)
+{
+    autojson json_t *record = NULL;
+    const struct kernel *k = kernels_find(t->gw, kv->key + strlen("kernel/"));
+    if (!k || k->host->name || k->begins || json_parse(kv->value, kv->len, &record, NULL) < 0)
+        return false;
+    return json_object_get(record, "taker") != NULL;
+}
+
 static void on_probe(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct takeover *t = arg;
@@ -262,9 +273,14 @@ static void on_probe(void *arg, int rc, const struct meta_kv *kv, size_t n)
         free(t);
         return;
     }
-    for (size_t i = 0; i < n && rc == 0; i++)
+    bool is_confirmed = rc == 0;
+    for (size_t i = 0; i < n && rc == 0; i++) {
         check_record(t, &kv[i]);
-    obey(t, rules_fence_answer(&t->fence, rc == 0));
+        /* Only the pause after a stall has a deadline, which a taker that has died needs. */
+        if (t->fence.stood_us && is_being_taken(t, &kv[i]))
+            is_confirmed = false;
+    }
+    obey(t, rules_fence_answer(&t->fence, is_confirmed));
 }
 
 static void check_alone(struct takeover *t, int64_t now)

@@ -386,6 +386,33 @@ def test_cell_at_a_node_that_stood_still(cluster, rounds):
 
 
 @pytest.mark.extended
+def test_stalled_node_keeps_a_reserved_kernel_paused_for_a_while(cluster):
+    """The other nodes' shims stand still, so the one that has reserved the kernel cannot start it."""
+    c = cluster(3)
+    a = c.nodes[0]
+    nb = notebook_at(c, a, a, "reserved")
+    nb.run("n = 1")
+    nb.calm()
+
+    def is_reserved():
+        key = base64.b64encode(f"reitos/kernel/{nb.kid}".encode()).decode()
+        reply = requests.post(f"http://127.0.0.1:{c.etcd.client[0]}/v3/kv/range", json={"key": key},
+                              timeout=DEADLINE)
+        return "taker" in json.loads(base64.b64decode(reply.json()["kvs"][0]["value"]))
+
+    slow = [pid for node in c.nodes[1:] for pid in node.processes() if pid != node.pid]
+    signal_processes(slow, signal.SIGSTOP)
+    try:
+        with a.halted():
+            wait_until(is_reserved, "the reservation")
+            earlier_log, continued_at = a.log, time.monotonic()
+        wait_until(lambda: "resuming kernels" in a.log.removeprefix(earlier_log), "the end of the pause")
+        assert time.monotonic() - continued_at >= 3
+    finally:
+        signal_processes(slow, signal.SIGCONT)
+
+
+@pytest.mark.extended
 def test_cell_that_began_in_the_superseded_process_is_answered(cluster):
     """The stalled node resumes its kernel while the other one is still starting its own."""
     c = cluster(3)
