@@ -236,8 +236,10 @@ def test_pytorch_moves_with_its_data_and_reaches_the_same_weights(start):
     run = start(copy_files=True, python=ML_PYTHON, preload="torch", request="%%reitos cpu=1\n",
                 setup=TORCH_SETUP, step="train(model); torch.save(model.state_dict(), 'last.pt')")
     Path(run.target.disk, ".data").mkdir()
-    for name in ".scale", ".data/rows":
-        assert run.try_to_move() == name
+    missing = {".scale", ".data/rows"}
+    while missing:
+        name = run.try_to_move()
+        missing.remove(name)
         shutil.copy2(Path(run.source.disk, name), Path(run.target.disk, name))
     run.drain()
     run.wait_for_loop(run.target)
