@@ -205,4 +205,5 @@ dist.destroy_process_group()
         out, err = first.communicate(timeout=scaled(300))
         assert err.count("KeyboardInterrupt") == 2, err
         (job.work / ".cache/end").touch()
-        assert job(*words, timeout=scaled(300)).out.split() == out.split()[-1:]
+        second = job(*words, timeout=scaled(300))
+        assert second.out.split() == out.split()[-1:], err + second.err

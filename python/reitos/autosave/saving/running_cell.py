@@ -581,8 +581,9 @@ class RunningCell:
         """Leaves a boundary at which the ranks cannot meet.
 
         A loop that issues collectives stays traced, because this rank may have caught up at its next boundary.
+        So does any loop while an interrupt waits: its round may not have opened, and it has only this search.
         """
-        if ranks.works_alone():
+        if ranks.works_alone() and not self.interruption.is_waiting:
             self._boundaries.skip(frame)
         self._stop_tracing_unless_due()
 
