@@ -17,6 +17,18 @@ def _instances(values: list[Any], classes: set[tuple[str, str]]) -> list[Any]:
     return [value for value in values if not classes.isdisjoint(map(class_name, MRO(type(value))))]
 
 
+def stop_rich_bar(values: list[Any]) -> list[Any]:
+    """Stops the Rich bar of a set-up that has run again. Returns the values for restart(), if it had one.
+
+    The savepoint's state has no display. Loading it would leave the running one frozen, and in place of stdout.
+    """
+    for trainer in _instances(values, TRAINERS)[:1]:
+        if hasattr(trainer.progress_bar_callback, "_stop_progress"):
+            trainer.progress_bar_callback._stop_progress()
+            return [trainer, *_instances(values, FIT_LOOPS)]
+    return []
+
+
 def restart(values: list[Any]) -> None:
     """`values`: the local variables of the saved frames. If it raises, the training goes on without its bar."""
     for trainer in _instances(values, TRAINERS)[:1]:

@@ -37,7 +37,7 @@ from reitos.autosave.continuing.rebuild.frames import Frames, cut_to_running
 from reitos.autosave.continuing.rebuild.process import ProcessState
 from reitos.autosave.continuing.following.route import RouteStep
 from reitos.autosave.files.checks import evidence
-from reitos.autosave.frames import displays, redirection
+from reitos.autosave.frames import displays, lightning_display, redirection
 from reitos.autosave.frames.call_stack import Level
 from reitos.autosave.frames.cell_code import shape_of
 from reitos.autosave.frames.constants import Constants
@@ -368,6 +368,10 @@ class Attempt:
 
         self.may_take_floor = False
         self._outputs.arrive()
+        with_bar = []
+        with displays.guarded(cell.notices):
+            with_bar = lightning_display.stop_rich_bar(
+                [value for level in levels for value in frame_reader.read_variables(level.frame).values()])
         loader = FloorLoader(pairing, namespace) if self._floor else Loader(pairing, namespace)
         with native_files.rebuilding(), loader.loading():
             values = {name: loader.slot(variables[name], namespace.get(name, ABSENT)) for name in variables}
@@ -397,6 +401,8 @@ class Attempt:
         if cell.execution.gather is not evidence.alone:
             loader_replay.replay_and_meet(cell, position)
         self._start_loop()
+        with displays.guarded(cell.notices):
+            lightning_display.restart(with_bar)
         if not self._is_edited:  # an edited set-up may change more than the plan shows
             self._verifier.note_changes(self._edits, [])
         cell.witness.verify(self._verifier, self._output, self._running.witnessed,
