@@ -7,8 +7,10 @@ forced = {}  # the variables that Cli and LongCellNotebook give to the programs 
 # By file: the beginnings of the names of those tests that are about restoring itself.
 FILES = {
     "tests/saving/autosave/test_autosave.py": ("continued_cell_is_not_stale",),
-    # A notebook's rebuild refuses the changes of later cells, which these two apply.
-    "tests/saving/autosave/test_autosave_training.py": ("a_function_sets_a_rate", "a_halved_batch_reaches"),
+    # A notebook's rebuild refuses the changes of later cells, which these apply.
+    "tests/saving/autosave/test_autosave_training.py": (
+        "a_function_sets_a_rate", "a_halved_batch_reaches", "a_rate_that_the_scheduler",
+        "new_training_arguments", "sample_that_is_repaired"),
     "tests/saving/autosave/test_clocks.py": ("time_that_a_later_cell_has_set",),
     "tests/saving/autosave/test_file_guard.py": ("rerun_of_the_cell",),
     "tests/saving/autosave/test_file_undo.py": (),

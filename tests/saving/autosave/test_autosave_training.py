@@ -241,7 +241,8 @@ class Stops(TrainerCallback):
     nb.run(TRAIN, "error")
     for cell in cells[:1 + reruns_trainer]:
         nb.run(cell)
-    assert nb.run("%reitos continue", "error", timeout=scaled(300)).reply["ename"] == "KeyboardInterrupt"
+    stopped = nb.run("%reitos continue", "error", timeout=scaled(300))
+    assert stopped.reply["ename"] == "KeyboardInterrupt", stopped.text + stopped.reply["evalue"]
     nb.run_until_killed("%reitos continue")
     for cell in cells[:1 + reruns_trainer]:
         nb.run(cell, timeout=scaled(300))

@@ -7,6 +7,7 @@ import subprocess
 from contextlib import closing
 
 import pytest
+import run_status
 from cli import Cli, code
 from cuda_double import ML_PYTHON
 from long_cells import CUES, install_cues
@@ -133,7 +134,8 @@ def test_a_sampled_file_stops_a_run_unless_a_new_job_has_copied_it(cli):
     cli.env["SLURM_JOB_ID"] = "6234"
     assert changed_inputs(cli) == {"own.csv": "confirm"}
     cli.env["SLURM_JOB_START_TIME"] = str(int((cli.work / "own.csv").stat().st_ctime))
-    assert "own.csv" in cli(*RUN, rc=KILLED).err
+    cli(*RUN, rc=KILLED)
+    assert "samples of the contents are the same: own.csv" in run_status.notes_of(cli.data)
 
 
 def test_what_an_earlier_cell_has_read_in_an_earlier_process(cli):
