@@ -115,7 +115,7 @@ class Blame:
             return
         importers = [frame for frame in stack
                      if frame.f_code.co_name == "<module>" and frame_module(frame) != "__main__"
-                     and frame.f_back is not None]
+                     and frame.f_back is not None and frame.f_code.co_filename != "<string>"]  # not exec()
         if importers and not is_users_frame(importers[0]):
             self._importers.add(frame_module(importers[-1]))
         else:
