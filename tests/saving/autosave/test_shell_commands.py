@@ -283,14 +283,15 @@ def test_secret_in_a_command_is_not_stored(nb, argument):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_files_of_a_later_command_are_reported(nb, is_killed):
+def test_files_of_a_later_command_return(nb, is_killed):
     request, child = nb.hold("!python train.py a hold\n!echo x >> later\nkill_if(True)")
     if is_killed:
         nb.kill(child)
     (nb.folder / ".cache/go").touch()
     nb.collect(request)
     notices = nb.shown(nb.run("%reitos continue"))
-    assert "later (written by" in notices and "rows (written by" not in notices
+    assert "Files returned to the savepoint: later." in notices and "NOT returned" not in notices
+    assert (nb.folder / "later").read_text() == "x\n"
     assert nb.rows() == steps("a"), notices
 
 
