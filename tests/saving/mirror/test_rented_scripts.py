@@ -310,10 +310,11 @@ def test_a_batch_job_returns_its_files_on_the_next_node(rent):
     shutil.rmtree(machine.data)
     (machine.work / "data/fetched.txt").unlink()
     machine.env["SLURM_JOB_ID"] = "6234"
-    done = machine(*RUN)
+    assert "have changed: data/fetched.txt (erased)." in machine(*RUN, rc=2).err
+    done = machine(*RUN, "--apply")
     assert done.out.startswith("step 3")
     assert (machine.work / "metrics.csv").read_text().split() == list("012345"), done.err
-    assert "fetched.txt (no longer" in done.err and "checkpoint-2 (no longer" not in done.err
+    assert "checkpoint-2 (no longer" not in done.err
     assert not list(machine.work.glob("*.resume*"))
 
 

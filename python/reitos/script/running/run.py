@@ -817,10 +817,10 @@ class Run:
             keeper.end_script(is_finished)
             if has_succeeded:
                 self._attempts.finish()
-            undo_folder.remove_if_unused(self._file)
             has_versions = keeper.is_connected and (keeper.has_sent or self._file.earlier)
             if is_finished and (label or has_versions):
                 self._ending.release_savepoints(self._script.text, label)
+            undo_folder.remove_if_unused(self._file)
         if is_finished:
             self._release_own_ranks()
         self._ending.await_store()
@@ -881,9 +881,9 @@ class Run:
         self.status.end("finished")
         self._keeper.end_script(True)
         self._attempts.finish()
-        undo_folder.remove_if_unused(self._file)
         if self.has_saved():
             self._ending.release_savepoints(self._script.text, None)
+        undo_folder.remove_if_unused(self._file)
         self._ending.await_store()
 
     def _release_own_ranks(self) -> None:
