@@ -41,13 +41,15 @@ from autosave_cues import is_compared
 dist.init_process_group("gloo")
 torch.manual_seed(dist.get_rank())
 weights = torch.zeros(4)
+def is_done():  # a variable of the loop would be a result that differs between the attempts
+    votes = torch.tensor(int(is_compared()))
+    dist.all_reduce(votes)
+    return votes == 2
 for step in range(10 ** 9):
     weights.add_(torch.rand(4))
     time.sleep(0.02)
     rank_cues.step(step == 2)
-    done = torch.tensor(int(is_compared()))
-    dist.all_reduce(done)
-    if done == 2:
+    if is_done():
         break
 """
 
